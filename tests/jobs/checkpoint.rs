@@ -163,6 +163,46 @@ fn of_a_job_whose_node_is_cut_off_there_are_never_two() {
     nothing_is_left(&cluster, &[1, 2, 3]);
 }
 
+/// Its node ends it when it has been without its home for some seconds.
+#[test]
+fn a_job_goes_on_when_its_home_is_back() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let job = Kept::begin(&cluster, COUNTER);
+    let before = counted(n1);
+    job.has_a_new_image();
+    n1.kill_daemon();
+    let runs_on_n2 = || n2.try_run("pgrep -f 'sh /data/job.s[h]'").status.success();
+    eventually("its node ends it", LONG, || !runs_on_n2());
+    n1.start();
+    job.is_restarted(1);
+    job.has_a_new_image();
+    assert!(job.shown()["checkpoint_bytes"].as_u64() > Some(0));
+    let output = job.end();
+    goes_on(&output, &[before]);
+    let said = text(&output.stderr);
+    assert!(said.contains("mfsd of its home was away; job n1.1 goes on from its state"), "{said}");
+    nothing_is_left(&cluster, &[1, 2]);
+}
+
+#[test]
+fn a_job_goes_on_when_its_machine_was_started_anew() {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    n1.run(&format!("mkdir -p /data && cat >/data/job.sh <<'EOF'\n{COUNTER}\nEOF"));
+    n1.run("cd /data && mfs run --detach --checkpoint 1 -n n1 -- sh /data/job.sh");
+    eventually("it is ready", LONG, || n1.path("/data/ready").exists());
+    has_a_new_image(n1);
+    let last = counted(n1);
+    n1.kill();
+    n1.start();
+    eventually("it goes on", LONG, || jobs(n1).iter().any(|job| job["restarts"] == 1));
+    eventually("it has come further", LONG, || counted(n1) > last);
+    n1.run("echo >/data/enough");
+    assert_eq!(n1.try_run("timeout 60 mfs wait n1.1").status.code(), Some(7));
+    nothing_is_left(&cluster, &[1]);
+}
+
 #[test]
 fn without_an_image_a_job_is_lost_with_its_node() {
     let cluster = Setup::nodes(2).up();

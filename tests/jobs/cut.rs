@@ -346,3 +346,64 @@ fn a_home_that_ends_in_the_middle_of_a_move_leaves_one_job() {
         eventually("nothing is left", LONG, || !node.try_run("pgrep -x mfs-init").status.success());
     }
 }
+
+/// CRIU that says late that a job runs which it has restored.
+fn start_with_slow_criu(node: Node<'_>) {
+    let script = "'#!/bin/sh' '[ $CRTOOLS_SCRIPT_ACTION != post-resume ] || sleep 2'";
+    node.run(&format!("printf '%s\\n' {script} >/slow; chmod 755 /slow"));
+    let real = mfs_tests::criu();
+    let restore = format!("exec {} restore --action-script /slow \"$@\"", real.display());
+    start_with_failing_criu(node, &format!("restore) shift; {restore}"));
+}
+
+#[test]
+fn what_a_job_does_before_it_is_known_to_run_counts() {
+    let cluster = Setup::nodes(3).up();
+    start_with_slow_criu(cluster.node(3));
+    let line = "
+        echo >/data/ready; i=0
+        until test $(readlink /mfs/here) = n3; do i=$((i + 1)); echo $i; sleep 0.05; done
+        echo $((i + 1)); echo end >>/data/ends; exit 7";
+    let job = Moving::begin(&cluster, line);
+    // It may have ended by then.
+    job.n1.try_run(&format!("timeout 60 mfs migrate {} n3", job.id));
+    assert_eq!(job.n1.run("cat /data/ends"), "end");
+    let output = job.end();
+    let written = String::from_utf8(output.stdout).expect("it is text");
+    let numbers = (1..=written.lines().count()).map(|number| number.to_string());
+    assert!(written.lines().eq(numbers), "each number once, in order: {written}");
+    assert_eq!(output.status.code(), Some(7));
+}
+
+#[test]
+fn a_job_that_has_run_at_home_does_not_go_on_from_where_it_was() {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    start_with_slow_criu(n1);
+    n1.run("mkdir -p /data");
+    let line = "while sleep 0.05; do readlink /mfs/here >>/data/places; done";
+    n1.run(&format!("cd /data && mfs run --detach --stay -n n2 -- sh -c '{line}'"));
+    eventually("it runs", LONG, || n1.path("/data/places").exists());
+    let mut moving = n1.command("mfs");
+    let moving = moving.args(["migrate", "n1.1", "n1"]).stderr(Stdio::null());
+    let mut moving = moving.spawn().expect("it starts");
+    eventually("it has moved", LONG, || n1.run("cat /data/places").contains("n1"));
+    n1.kill_daemon();
+    n1.start();
+    moving.wait().expect("it was started");
+    assert_eq!(n1.try_run("mfs wait n1.1").status.code(), Some(137));
+    let places = n1.run("uniq /data/places");
+    assert_eq!(places, "n2\nn1", "two of it have run");
+}
+
+#[test]
+fn a_job_stays_if_its_home_cannot_write_down_where_it_is() {
+    let cluster = Setup::nodes(3).up();
+    let job = Moving::begin(&cluster, COUNTER);
+    job.n1.run("mkdir /var/lib/mfs/jobs/1.new");
+    let refused = job.n1.refused(&format!("timeout 60 mfs migrate {} n3", job.id));
+    assert!(refused.contains("cannot write down where it is"), "{refused}");
+    job.n1.run("rmdir /var/lib/mfs/jobs/1.new");
+    job.migrate("n3");
+    counts(job);
+}

@@ -135,6 +135,9 @@ impl Carried {
 
     /// It has ended so. The node that ran it forgets what it keeps when whoever started it has heard everything.
     pub(super) async fn conclude(mut self, ended: v1::JobEnded) {
+        if let Some(keeping) = self.keeping.take() {
+            keeping.end();
+        }
         self.running.ended = Some(ended.clone());
         self.unsaid.push_back(Output::Ended(ended));
         while self.shim.is_none() && !self.start.detached {
@@ -179,14 +182,15 @@ impl Carried {
                         }
                     }
                 },
-                event = Moving::next(&mut self.moving) => {
+                event = Moving::next(&mut self.moving, patience) => {
                     let after = self.moves(event).await;
                     if let Some(ended) = self.after(after, None).await {
                         return Some(ended);
                     }
                 }
                 event = Keeping::next(&mut self.keeping) => self.checkpoint(event).await?,
-                event = Restarting::next(&mut self.restarting) => {
+                // It goes on with streams that are as far as its command says.
+                event = Restarting::next(&mut self.restarting), if is_detached || self.shim.is_some() => {
                     if let Some(ended) = self.restarts(event).await {
                         return Some(ended);
                     }
@@ -224,8 +228,7 @@ impl Carried {
     /// How long the node is waited for that runs it when it is taken for dead: it may be cut off, and the job runs there
     /// for that long. One that can go on elsewhere is waited for no longer.
     fn patience(&self) -> Duration {
-        let may_go_on = self.start.checkpoint.is_some() || self.moving.is_some();
-        if may_go_on { Duration::ZERO } else { session::PATIENCE }
+        if self.start.checkpoint.is_some() { Duration::ZERO } else { session::PATIENCE }
     }
 
     /// The signal by which somebody ends it whose node does not answer: on a terminal a key. That node ends it when it is
@@ -257,6 +260,7 @@ impl Carried {
         self.heard = heard;
         self.told.output = self.told.output.max(heard.output);
         self.told.error = self.told.error.max(heard.error);
+        self.told.taken = self.told.taken.max(heard.taken);
         self.say(resumed(self.told.received)).await?;
         for output in std::mem::take(&mut self.unsaid) {
             self.say(output).await?;
@@ -277,10 +281,11 @@ impl Carried {
             }
             After::Lost(gone, why) => (Some(gone), why),
         };
-        if let Some(gone) = gone
-            && self.begin_restart(gone).await
-        {
-            return None;
+        if let Some(gone) = gone {
+            let cause = format!("node {} is gone", gone.name);
+            if self.begin_restart(gone, cause).await {
+                return None;
+            }
         }
         Some(job_failed(why, super::home::LOST))
     }
@@ -356,27 +361,37 @@ impl Carried {
         shim.say(output).await.then_some(())
     }
 
-    /// Writes down where it runs, and what else there is of it.
-    pub(super) fn record(&self) {
-        let Some(host) = &self.host else { return };
+    /// Writes down where it runs, and what else there is of it; `false` if that cannot be done.
+    pub(super) fn record(&mut self) -> bool {
+        let Some(host) = &self.host else { return true };
         let moving = self.moving.as_ref();
         let target = moving.and_then(Moving::may_run_at).map(|target| &target.name);
         let memory = moving.and_then(|moving| moving.has_memory(&host.member));
         let memory = memory.map(|member| &member.name).or(self.memory.as_ref());
-        let mut migrations = 0;
+        let (mut migrations, mut restarts) = (0, 0);
         self.running.change(|job| {
             job.also = target.or(memory).cloned();
-            migrations = job.migrations;
+            (migrations, restarts) = (job.migrations, job.restarts);
         });
         let name = |name: Option<&NodeName>| name.map_or_else(String::new, ToString::to_string);
         let start = StartJob { caller: Some(self.caller.clone()), ..self.start.clone() };
-        self.node.jobs.records.write(&v1::JobRecord {
+        let mut record = v1::JobRecord {
             start: Some(start.into()),
             node: host.member.name.to_string(),
             target: name(target),
             migrations,
             memory: name(memory),
-        });
+            restarts,
+            ..v1::JobRecord::default()
+        };
+        if let Some(kept) = self.keeping.as_ref().and_then(|keeping| keeping.newest.as_ref()) {
+            kept.note(&mut record);
+        }
+        let is_written = self.node.jobs.records.write(&record);
+        if let Some(keeping) = self.keeping.as_mut().filter(|_| is_written) {
+            keeping.note();
+        }
+        is_written
     }
 
     /// Tells the command's user something of the job, and the log. `None`: the command is gone.
@@ -407,11 +422,17 @@ impl Carried {
             Input::Size(size) => self.size = Some(size),
             Input::Foreground(is_its) => self.is_foreground = Some(is_its),
             // Whatever stopped it, this lets it go on.
-            Input::Signal(libc::SIGCONT) => self.running.change(|job| {
-                if job.state == State::Stopped {
-                    job.state = State::Running;
-                }
-            }),
+            Input::Signal(libc::SIGCONT) => {
+                let moving = self.moving.as_mut().map(|moving| &mut moving.was);
+                let restarting = self.restarting.as_mut().map(Restarting::was);
+                self.running.change(|job| {
+                    for state in moving.into_iter().chain(restarting).chain([&mut job.state]) {
+                        if *state == State::Stopped {
+                            *state = State::Running;
+                        }
+                    }
+                });
+            }
             _ => {}
         }
         if self.may_put() {

@@ -2,14 +2,17 @@
 //! images as for a move and lets it run on; this one fetches them and keeps the newest that are complete.
 
 use std::num::NonZeroU32;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use mfs::clock;
 use mfs::jobs::checkpoints::{Action, Checkpoints, Event};
 use mfs::jobs::{ImagesToken, JobId};
 use mfs::telemetry::metrics as m;
-use mfs::wire::moving::{FreezeJob, JobFrozen, Purpose, is_told_of};
+use mfs::wire::job::StartJob;
+use mfs::wire::moving::{Flows, FreezeJob, JobFrozen, Purpose, is_told_of};
 use mfs_proto::v1;
 use mfs_proto::v1::job_input::Kind as Input;
 use mfs_proto::v1::job_output::Kind as Output;
@@ -39,6 +42,8 @@ pub(super) struct Keeping {
     fetched: Option<Arc<Images>>,
     /// The newest that is complete.
     pub(super) newest: Option<Kept>,
+    /// Those that the job's record names: they stay as long as it does.
+    noted: Option<Arc<Images>>,
     /// A move that waits until the job has been frozen for a checkpoint.
     wish: Option<MoveWish>,
     /// Its user was told that there are none.
@@ -46,7 +51,7 @@ pub(super) struct Keeping {
 }
 
 /// Images from which a job can be restarted.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub(super) struct Kept {
     pub(super) images: Arc<Images>,
     pub(super) frozen: JobFrozen,
@@ -87,6 +92,7 @@ impl Keeping {
             fetches: JoinSet::new(),
             fetched: None,
             newest: None,
+            noted: None,
             wish: None,
             has_warned: false,
         }
@@ -112,6 +118,25 @@ impl Keeping {
         }
     }
 
+    /// The job's record names the newest from now on.
+    pub(super) fn note(&mut self) {
+        let newest = self.newest.as_ref().map(|kept| Arc::clone(&kept.images));
+        if let Some(before) = self.noted.take() {
+            before.stay(false);
+        }
+        if let Some(newest) = &newest {
+            newest.stay(true);
+        }
+        self.noted = newest;
+    }
+
+    /// The job has ended: nobody is to bring it back.
+    pub(super) fn end(self) {
+        for images in self.newest.iter().map(|kept| &kept.images).chain(&self.noted) {
+            images.remove();
+        }
+    }
+
     /// Whether the next word about images is for a checkpoint.
     pub(super) fn is_freezing(keeping: Option<&Self>) -> bool {
         keeping.is_some_and(|keeping| keeping.checkpoints.is_freezing())
@@ -134,6 +159,38 @@ impl Drop for Keeping {
     }
 }
 
+// === impl Kept ===
+
+impl Kept {
+    /// Writes down what a later run of this daemon needs to know of them.
+    pub(super) fn note(&self, record: &mut v1::JobRecord) {
+        let received = self.frozen.flows.received;
+        let flows = Flows { received, ..Flows::default() };
+        let frozen = JobFrozen { flows, ..self.frozen.clone() };
+        record.image = Some(frozen.told(self.images.token()));
+        record.image_time = clock::unix_seconds().saturating_sub(self.at.elapsed().as_secs());
+        record.was_stopped = self.state == State::Stopped;
+    }
+
+    /// Those of an earlier run, if there are any.
+    ///
+    /// # Errors
+    /// They are gone.
+    pub(super) fn left(below: &Path, record: &v1::JobRecord) -> anyhow::Result<Option<Self>> {
+        let Some(frozen) = record.image.clone() else { return Ok(None) };
+        let images = Arc::new(Images::left(below, token(record).context("they have no name")?)?);
+        let age = Duration::from_secs(clock::unix_seconds().saturating_sub(record.image_time));
+        let at = clock::now().checked_sub(age).unwrap_or_else(clock::now);
+        let state = if record.was_stopped { State::Stopped } else { State::Running };
+        Ok(Some(Self { images, frozen: frozen.try_into()?, at, state }))
+    }
+}
+
+/// What names the images of a job that are kept.
+pub(super) fn token(record: &v1::JobRecord) -> Option<ImagesToken> {
+    record.image.as_ref()?.token[..].try_into().ok().map(ImagesToken)
+}
+
 // === impl MoveWish ===
 
 impl MoveWish {
@@ -145,10 +202,11 @@ impl MoveWish {
 // === impl Known ===
 
 impl Known {
-    /// Nothing yet.
-    pub(super) fn of(start: &mfs::wire::job::StartJob) -> Option<Self> {
+    /// Nothing yet, or what an earlier run has left.
+    pub(super) fn of(start: &StartJob, left: Option<&Kept>) -> Option<Self> {
         let every = Duration::from_secs(start.checkpoint?.get().into());
-        Some(Self { every, newest: None, failure: None })
+        let newest = left.map(|kept| (kept.at, kept.frozen.bytes));
+        Some(Self { every, newest, failure: None })
     }
 
     /// As it is told.
@@ -266,6 +324,7 @@ impl Carried {
                 (known.newest, known.failure) = (newest, None);
             }
         });
+        self.record();
     }
 
     /// Its user is told once, who looks finds it as long as it is so.

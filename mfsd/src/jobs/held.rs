@@ -138,7 +138,8 @@ impl Guest {
             stop_again(self.first, &stopped).await;
             let bytes = images.bytes()?;
             let frozen = JobFrozen::of_images(bytes, self.init.streams);
-            anyhow::Ok(self.hosting.completed(JobFrozen { unread, ..frozen }))
+            let flows = self.flows();
+            anyhow::Ok(self.hosting.completed(JobFrozen { unread, flows, ..frozen }))
         };
         match frozen.await {
             Ok(frozen) => {

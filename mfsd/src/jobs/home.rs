@@ -57,7 +57,7 @@ pub(super) async fn run(
     let member = choose(node, &start.node).await?;
     let command = start.program.command.iter().map(|word| word.clone().into()).collect();
     let hints = start.hints.clone();
-    let checkpoint = Known::of(&start);
+    let checkpoint = Known::of(&start, None);
     let (running, wishes) = node.jobs.begin(caller.clone(), command, member.name.clone(), hints);
     running.change(|job| job.checkpoint = checkpoint);
     if start.detached && start.program.output.is_none() {

@@ -1,6 +1,7 @@
 //! Runs a job on this node for its home: begins it or brings it here, carries its streams, and freezes it when it
 //! is to move on.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -79,6 +80,8 @@ pub(super) struct Guest {
     /// Nothing comes after it.
     input_has_ended: bool,
     has_ended: HasEnded,
+    /// What its first process has said before it was known.
+    early: VecDeque<Report>,
     /// The first process; 0 until it is known.
     pub(super) first: u32,
     home: NodeName,
@@ -238,6 +241,7 @@ impl Guest {
             pending,
             input_has_ended: false,
             has_ended: HasEnded::default(),
+            early: VecDeque::new(),
             first: 0,
             home,
             user,
@@ -253,6 +257,15 @@ impl Guest {
         mut inputs: impl Stream<Item = Input> + Send + Unpin,
     ) -> anyhow::Result<v1::JobEnded> {
         loop {
+            // A restored job may run, and end, before its keeper hears of it. Its home takes what comes out of it for the
+            // job's once it has been told that it runs.
+            let is_known = self.first != 0;
+            if is_known && let Some(report) = self.early.pop_front() {
+                if let Some(ended) = self.hear(Some(Heard::Report(report))).await? {
+                    return Ok(ended);
+                }
+                continue;
+            }
             let (init, outputs) = (&mut self.init, &self.outputs);
             let dump = async {
                 match &mut self.stage {
@@ -270,13 +283,13 @@ impl Guest {
                     let dumped = dumped.map_err(Into::into).and_then(|dumped| dumped);
                     self.dumped(dumped).await?;
                 }
-                Ok(permit) = may_read(&init.output, outputs), if !self.has_ended.output => {
+                Ok(permit) = may_read(&init.output, outputs), if is_known && !self.has_ended.output => {
                     self.has_ended.output = pass(&init.output, permit, of_output);
                 }
-                Ok(permit) = may_read(&init.error, outputs), if !self.has_ended.error => {
+                Ok(permit) = may_read(&init.error, outputs), if is_known && !self.has_ended.error => {
                     self.has_ended.error = pass(&init.error, permit, of_error);
                 }
-                Ok(()) = may_write(init.input.as_ref(), &self.pending) => self.give().await?,
+                Ok(()) = may_write(init.input.as_ref(), &self.pending), if is_known => self.give().await?,
                 input = inputs.next() => match input {
                     Some(kind) => self.take(kind).await?,
                     None => return Err(self.abandon()),
@@ -298,13 +311,19 @@ impl Guest {
     /// What its keeper and its first process say.
     async fn hear(&mut self, heard: Option<Heard>) -> anyhow::Result<Option<v1::JobEnded>> {
         match heard {
+            // One that was stopped is restored so, which is no news.
+            Some(Heard::Report(Report::Stopped(_))) if self.first == 0 => {}
+            Some(Heard::Report(report)) if self.first == 0 => self.early.push_back(report),
             Some(Heard::Notice(Notice::First(first))) => {
                 self.first = first;
                 self.hosting.has_pid(first);
                 if let Stage::Held { unread, .. } = &self.stage {
-                    self.pending.extend_from_slice(unread);
+                    // Before what has come meanwhile.
+                    let later = std::mem::replace(&mut self.pending, BytesMut::from(&unread[..]));
+                    self.pending.unsplit(later);
                     self.started().await?;
                 }
+                self.end_input();
             }
             Some(Heard::Notice(Notice::Prepared)) => {
                 self.outputs.send(Output::Restored(v1::JobRestored {})).await?;
@@ -414,8 +433,13 @@ impl Guest {
         Ok(())
     }
 
+    /// Of its input, what it could not pass on yet; all else is known to its session.
+    pub(super) fn flows(&self) -> Flows {
+        Flows { received: self.pending.len() as u64, ..Flows::default() }
+    }
+
     fn end_input(&mut self) {
-        if self.input_has_ended && self.pending.is_empty() {
+        if self.input_has_ended && self.pending.is_empty() && self.first != 0 {
             self.init.input = None;
         }
     }
@@ -518,7 +542,8 @@ impl Guest {
                 let unread = [&frozen.unread[..], &self.pending[..]].concat().into();
                 self.jobs.offers.put(order.token, order.target, Arc::new(images));
                 self.stage = Stage::Frozen { order, before, _locks: locks, _memory: memory };
-                let frozen = self.hosting.completed(JobFrozen { unread, ..frozen });
+                let flows = self.flows();
+                let frozen = self.hosting.completed(JobFrozen { unread, flows, ..frozen });
                 self.outputs.send(Output::Frozen(frozen.told(order.token))).await?;
             }
             Ok(_) => before.run_on(self.first),

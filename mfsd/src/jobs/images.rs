@@ -6,6 +6,7 @@ use std::io::Read;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use anyhow::{Context, ensure};
@@ -38,10 +39,13 @@ const LARGE: [&str; 3] = ["pages-", "ghost-file-", "tmpfs-"];
 /// file system a tenth.
 const RESERVE: u64 = 1 << 30;
 
-/// A directory of images; gone with this.
+/// A directory of images; gone with this, unless they are to stay.
 #[derive(Debug)]
 pub(super) struct Images {
     path: PathBuf,
+    token: ImagesToken,
+    /// They outlive this.
+    stays: AtomicBool,
 }
 
 /// Images that wait to be fetched, by whom they may be.
@@ -64,7 +68,50 @@ impl Images {
         };
         builder(true).create(below).context("there is no place for images")?;
         builder(false).create(&path).context("there is no place for images")?;
-        Ok(Self { path })
+        Ok(Self { path, token, stays: AtomicBool::new(false) })
+    }
+
+    /// Those that an earlier run of this daemon has left.
+    ///
+    /// # Errors
+    /// There are none.
+    pub(super) fn left(below: &Path, token: ImagesToken) -> io::Result<Self> {
+        let path = below.join(token.to_string());
+        fs::metadata(&path)?;
+        Ok(Self { path, token, stays: AtomicBool::new(true) })
+    }
+
+    /// Removes all that an earlier run has left, but these.
+    pub(super) fn remove_others(below: &Path, these: &[ImagesToken]) {
+        let these: Vec<_> = these.iter().map(ToString::to_string).collect();
+        for entry in fs::read_dir(below).into_iter().flatten().flatten() {
+            let path = entry.path();
+            if !these.iter().any(|name| entry.file_name() == name.as_str())
+                && let Err(error) = fs::remove_dir_all(&path)
+            {
+                tracing::warn!("old images stay in {}: {error}", path.display());
+            }
+        }
+    }
+
+    /// What names them.
+    pub(super) const fn token(&self) -> ImagesToken {
+        self.token
+    }
+
+    /// Whether they are there yet when this daemon has ended.
+    pub(super) fn stay(&self, stays: bool) {
+        self.stays.store(stays, Ordering::Relaxed);
+    }
+
+    /// Nobody is to have them any more, whoever else holds them, and whatever becomes of this daemon.
+    pub(super) fn remove(&self) {
+        self.stay(false);
+        if let Err(error) = fs::remove_dir_all(&self.path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!("images stay in {}: {error}", self.path.display());
+        }
     }
 
     /// Where they are.
@@ -184,8 +231,8 @@ impl Images {
 
 impl Drop for Images {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.path) {
-            tracing::warn!("images stay in {}: {error}", self.path.display());
+        if !*self.stays.get_mut() {
+            self.remove();
         }
     }
 }
@@ -336,6 +383,23 @@ mod tests {
                 assert!(refused.to_string().contains("larger than any job's"), "{refused}");
             }
         }
+    }
+
+    #[test]
+    fn images_that_are_to_stay_are_there_for_the_next_run() {
+        let here = tempfile::tempdir().unwrap();
+        let other = ImagesToken([2; 16]);
+        let path = Images::new(here.path(), other).unwrap().path().to_owned();
+        assert!(!path.exists());
+        some(here.path()).stay(true);
+        fs::create_dir(path).unwrap();
+        Images::remove_others(here.path(), &[TOKEN]);
+        assert!(Images::left(here.path(), other).is_err());
+        let left = Images::left(here.path(), TOKEN).unwrap();
+        assert_eq!(left.names().unwrap().len(), 2);
+        left.stay(false);
+        drop(left);
+        assert!(Images::left(here.path(), TOKEN).is_err());
     }
 
     #[test]

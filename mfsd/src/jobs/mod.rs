@@ -76,7 +76,7 @@ use tonic::Status;
 use criu::Criu;
 use groups::{Group, Groups};
 use host::Hosted;
-use images::Offers;
+use images::{Images, Offers};
 use own::{OwnJob, Recovered, State};
 use pages::Memories;
 use past::Past;
@@ -238,14 +238,11 @@ impl Jobs {
     /// None yet; views are built on this directory, and images lie in that of the daemon's state.
     pub(crate) fn new(scratch: PathBuf, state_dir: PathBuf, places: CriuPlaces) -> Arc<Self> {
         let images = state_dir.join(IMAGES);
-        // Of jobs that were about to move when this daemon ended.
-        if let Err(error) = std::fs::remove_dir_all(&images)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            tracing::warn!("old images stay in {}: {error}", images.display());
-        }
         let records = Records::new(&state_dir);
         let (last, kept) = records.load();
+        // Those of jobs that were about to move when this daemon ended.
+        let of_checkpoints: Vec<_> = kept.iter().filter_map(checkpoints::token).collect();
+        Images::remove_others(&images, &of_checkpoints);
         let past = Past::load(records.clone());
         let jobs = Arc::new(Self {
             sessions: Sessions::default(),
@@ -419,6 +416,11 @@ impl Jobs {
         };
         // The sender is gone without a word where the job never ran.
         end.wait_for(Option::is_some).await.ok()?.clone()
+    }
+
+    /// How a job has ended, if that is remembered.
+    fn remembered(&self, number: u64) -> Option<v1::JobEnded> {
+        self.inner.lock().past.ended(number)
     }
 
     /// Has something done with a job of this node, for that user.

@@ -46,7 +46,7 @@ pub(super) struct Moving {
     followed: u64,
     pid: u32,
     /// What it did before.
-    was: State,
+    pub(super) was: State,
     /// Why, if it is by balancing.
     reason: Option<String>,
 }
@@ -65,8 +65,10 @@ pub(super) enum After {
 
 impl Moving {
     /// What happens next at the target; never, if nothing moves.
-    pub(super) async fn next(moving: &mut Option<Self>) -> Event {
+    /// `patience`: how long a node is waited for that may run the job, when it is taken for dead.
+    pub(super) async fn next(moving: &mut Option<Self>, patience: Duration) -> Event {
         let Some(moving) = moving else { return std::future::pending().await };
+        let patience = if moving.may_run_at().is_some() { patience } else { Duration::ZERO };
         loop {
             let deadline = tokio::time::Instant::from_std(moving.deadline);
             let Some(link) = &mut moving.link else {
@@ -74,7 +76,7 @@ impl Moving {
                 return Event::Late;
             };
             tokio::select! {
-                output = link.next(v1::JobHeard::default(), Duration::ZERO) => match output {
+                output = link.next(v1::JobHeard::default(), patience) => match output {
                     Some(Output::Restored(_)) => return Event::Restored,
                     Some(Output::Started(started)) => {
                         moving.pid = started.pid;
@@ -286,8 +288,14 @@ impl Carried {
                         actions.extend(moving.migration.step(Event::Refused(why)));
                     }
                 }
+                // A daemon that begins anew must know that it may run there.
+                Action::LetGo if !self.record() => {
+                    if let Some(moving) = &mut self.moving {
+                        let why = "its home cannot write down where it is".to_owned();
+                        actions.extend(moving.migration.step(Event::Refused(why)));
+                    }
+                }
                 Action::LetGo => {
-                    self.record();
                     if let Some(link) = self.moving.as_mut().and_then(|moving| moving.link.as_mut())
                     {
                         link.let_go().await;
@@ -296,7 +304,11 @@ impl Carried {
                 Action::RunOn => self.send(Input::Thaw(v1::ThawJob {})).await,
                 Action::Follow => self.follow().await,
                 Action::EndSource => self.end(true),
-                Action::EndTarget => self.end(false),
+                Action::EndTarget => {
+                    // Before it may run on where it was.
+                    self.record();
+                    self.end(false);
+                }
                 Action::Finish(outcome) => return self.finish(outcome).await,
             }
         }
@@ -360,6 +372,11 @@ impl Carried {
         }
         let Some(moving) = self.moving.take() else { return After::Goes };
         let id = self.id();
+        let outcome = match outcome {
+            // Its node went away while it was to run elsewhere already.
+            Outcome::Stayed(why) if self.host.is_none() => Outcome::Lost(why),
+            outcome => outcome,
+        };
         match outcome {
             Outcome::Moved => {
                 moving.tell(moving.frozen.as_ref().map_or(0, |frozen| frozen.bytes));

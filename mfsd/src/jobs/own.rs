@@ -12,7 +12,8 @@ use mfs::wire::job::StartJob;
 use mfs_proto::v1;
 use tokio::sync::{mpsc, watch};
 
-use super::{Jobs, Running, Wish, checkpoints, past};
+use super::checkpoints::{self, Kept};
+use super::{Jobs, Running, Wish, past};
 
 /// A job of this daemon's last run, which may run on another node still.
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub(super) struct Recovered {
     pub(super) target: Option<NodeName>,
     /// Who still has memory of it.
     pub(super) memory: Option<NodeName>,
+    /// Its newest images.
+    pub(super) kept: Option<Kept>,
     pub(super) running: Running,
     pub(super) wishes: mpsc::UnboundedReceiver<Wish>,
 }
@@ -88,11 +91,17 @@ impl Jobs {
         let command = start.program.command.iter().map(|word| word.clone().into()).collect();
         let (job, wishes) = OwnJob::new(caller, command, node.clone(), start.hints.clone());
         let also = target.clone().or_else(|| memory.clone());
-        let job = OwnJob { also, migrations: record.migrations, ..job };
+        let kept = Kept::left(&self.images, &record).unwrap_or_else(|error| {
+            tracing::warn!("job {number} cannot go on from its last image: {error:#}");
+            None
+        });
+        let checkpoint = checkpoints::Known::of(&start, kept.as_ref());
+        let (migrations, restarts) = (record.migrations, record.restarts);
+        let job = OwnJob { also, migrations, restarts, checkpoint, ..job };
         let running = Running { jobs: Arc::clone(self), number, ended: None };
         let mut inner = self.inner.lock();
         inner.own.insert(number, job);
-        inner.recovered.push(Recovered { start, node, target, memory, running, wishes });
+        inner.recovered.push(Recovered { start, node, target, memory, kept, running, wishes });
     }
 }
 

@@ -85,10 +85,10 @@ impl Records {
         self.replace(LAST, format!("{number}\n").as_bytes());
     }
 
-    /// What is known of a job now.
-    pub(super) fn write(&self, record: &v1::JobRecord) {
+    /// What is known of a job now. `false`: it could not be written, and what was known before stands.
+    pub(super) fn write(&self, record: &v1::JobRecord) -> bool {
         let number = record.start.as_ref().map_or(0, |start| start.number);
-        self.replace(&number.to_string(), &record.encode_to_vec());
+        self.replace(&number.to_string(), &record.encode_to_vec())
     }
 
     /// One does not run any more.
@@ -97,7 +97,7 @@ impl Records {
     }
 
     /// All or nothing. Not flushed: what the machine forgets has ended with it.
-    fn replace(&self, name: &str, content: &[u8]) {
+    fn replace(&self, name: &str, content: &[u8]) -> bool {
         let (path, fresh) = (self.directory.join(name), self.directory.join(format!("{name}.new")));
         let written = || -> io::Result<()> {
             fs::DirBuilder::new().mode(0o700).recursive(true).create(&self.directory)?;
@@ -107,10 +107,12 @@ impl Records {
             io::Write::write_all(&mut file, content)?;
             fs::rename(&fresh, &path)
         };
-        if let Err(error) = written() {
+        let written = written();
+        if let Err(error) = &written {
             // The job is not worse off as long as this daemon runs.
             tracing::warn!("{} cannot be written: {error}", path.display());
         }
+        written.is_ok()
     }
 }
 

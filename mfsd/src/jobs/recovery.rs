@@ -18,7 +18,7 @@ use tonic::{Status, Streaming};
 
 use super::carried::Carried;
 use super::home::{IN_FLIGHT, LOST};
-use super::link::{Link, NoWay};
+use super::link::Link;
 use super::shim::Shim;
 use super::{Denied, Recovered, Wish};
 use crate::node::Node;
@@ -39,41 +39,54 @@ pub(crate) fn begin(node: &Arc<Node>) {
 }
 
 async fn go_on(node: Arc<Node>, recovered: Recovered) -> anyhow::Result<()> {
-    let Recovered { start, node: source, target, memory, running, wishes } = recovered;
+    let Recovered { start, node: source, target, memory, kept, running, wishes } = recovered;
     let own = node.credentials().identity().name().clone();
-    // Where it was to go when the daemon ended: it runs there; or nowhere but where it was, if that node says that it
-    // was never let go there.
-    let mut host = Err(NoWay::Gone);
-    for place in target.iter().chain([&source]) {
+    // If it was let go elsewhere when the daemon ended, it runs there or nowhere: that node may have it no more because
+    // it has run there, and then it must not go on from where it stood.
+    let place = target.unwrap_or(source);
+    let member = seen(&node, &place).await;
+    let host = match &member {
         // What ran here has ended with the daemon.
-        if matches!(host, Err(NoWay::Gone))
-            && *place != own
-            && let Some(member) = seen(&node, place).await
-        {
-            host = Link::resume(&node, member, start.number).await;
+        Some(member) if place != own => {
+            Link::resume(&node, member.clone(), start.number).await.ok()
         }
-    }
+        _ => None,
+    };
     let caller = start.caller.clone().context("its record does not name its user")?;
     let start = StartJob { caller: None, ..start };
-    let Ok(mut host) = host else {
-        let why = if source == own {
+    let mut carried = Carried::new(node, start, caller, running, wishes, None, None);
+    if let Some(keeping) = &mut carried.keeping {
+        keeping.newest = kept;
+    }
+    let Some(mut host) = host else {
+        let number = carried.running.number;
+        if let Some(ended) = carried.node.jobs.remembered(number) {
+            carried.conclude(ended).await;
+            return Ok(());
+        }
+        if let Some(member) = member
+            && carried.begin_restart(member, "mfsd of its home was away".to_owned()).await
+        {
+            carried.carry_to_the_end().await;
+            return Ok(());
+        }
+        let why = if place == own {
             "mfsd of this node ended, and the job with it".to_owned()
         } else {
-            format!("node {source} went away, and the job with it")
+            format!("node {place} went away, and the job with it")
         };
-        let carried = Carried::new(node, start, caller, running, wishes, None, None);
         carried.conclude(job_failed(why, LOST)).await;
         return Ok(());
     };
-    tracing::info!("job {} still runs on node {}", start.number, host.member.name);
+    tracing::info!("job {} still runs on node {}", carried.id(), host.member.name);
     // One that was never let go elsewhere has all of its memory where it was.
     let memory = memory.filter(|memory| *memory != host.member.name);
     // At once: who has its memory may be asking whether it is wanted.
-    running.change(|job| (job.node, job.also) = (host.member.name.clone(), memory.clone()));
+    let name = host.member.name.clone();
+    carried.running.change(|job| (job.node, job.also) = (name, memory.clone()));
     // One that was frozen for a move runs on.
     host.send(Input::Thaw(v1::ThawJob {})).await;
-    let mut carried = Carried::new(node, start, caller, running, wishes, Some(host), None);
-    carried.memory = memory;
+    (carried.host, carried.memory) = (Some(host), memory);
     carried.record();
     carried.carry_to_the_end().await;
     Ok(())

@@ -44,24 +44,32 @@ const KEEPERS: Duration = Duration::from_secs(7);
 pub(super) struct Restarting {
     restart: Restart,
     kept: Kept,
-    /// The node that is gone.
+    /// The node that ran it.
     gone: Member,
+    /// Why it does not any more; a part of a sentence.
+    cause: String,
     /// The last one that may have run it.
     last: Member,
     tried: BTreeSet<NodeId>,
     link: Option<Link>,
-    token: Option<ImagesToken>,
+    offer: Option<Offer>,
     deadline: Instant,
     pid: u32,
     /// Waits for the fence, or looks for a node.
     work: JoinSet<Found>,
 }
 
+/// Images that wait for a node; not any more when this is dropped.
+struct Offer {
+    node: Arc<Node>,
+    token: ImagesToken,
+}
+
 /// What comes of that.
 #[expect(clippy::large_enum_variant, reason = "one at a time, for a moment")]
 enum Found {
     Fenced,
-    Node(Link, ImagesToken, BTreeSet<NodeId>),
+    Node(Link, Offer, BTreeSet<NodeId>),
     Nobody(Option<String>, BTreeSet<NodeId>),
 }
 
@@ -88,8 +96,8 @@ impl Restarting {
             let Some(link) = &mut restarting.link else {
                 match restarting.work.join_next().await {
                     Some(Ok(Found::Fenced)) => return Event::Fenced,
-                    Some(Ok(Found::Node(link, token, tried))) => {
-                        (restarting.link, restarting.token) = (Some(link), Some(token));
+                    Some(Ok(Found::Node(link, offer, tried))) => {
+                        (restarting.link, restarting.offer) = (Some(link), Some(offer));
                         restarting.tried = tried;
                         restarting.deadline = clock::now() + PATIENCE;
                         continue;
@@ -121,15 +129,30 @@ impl Restarting {
     }
 }
 
+impl Restarting {
+    /// What the job did when its image was made, and does again.
+    pub(super) const fn was(&mut self) -> &mut State {
+        &mut self.kept.state
+    }
+}
+
+// === impl Offer ===
+
+impl Drop for Offer {
+    fn drop(&mut self) {
+        self.node.jobs.offers.withdraw(self.token);
+    }
+}
+
 // === impl Carried ===
 
 impl Carried {
-    /// The node that ran it is gone. Whether it goes on from images.
-    pub(super) async fn begin_restart(&mut self, gone: Member) -> bool {
+    /// It does not run any more where it ran. Whether it goes on from images.
+    pub(super) async fn begin_restart(&mut self, gone: Member, cause: String) -> bool {
         let Some(kept) = self.keeping.as_ref().and_then(|keeping| keeping.newest.clone()) else {
             return false;
         };
-        tracing::info!("node {} is gone, and job {} waits to be restarted", gone.name, self.id());
+        tracing::info!("{cause}, and job {} waits to be restarted", self.id());
         let _ = self.checkpoint(mfs::jobs::checkpoints::Event::HostLost).await; // tells nobody
         self.running.change(|job| (job.state, job.pid) = (State::Restarting, 0));
         let (restart, actions) = Restart::begin();
@@ -138,9 +161,10 @@ impl Carried {
             kept,
             last: gone.clone(),
             gone,
+            cause,
             tried: BTreeSet::new(),
             link: None,
-            token: None,
+            offer: None,
             deadline: clock::now(),
             pid: 0,
             work: JoinSet::new(),
@@ -190,9 +214,7 @@ impl Carried {
                     if let Some(link) = restarting.link.take() {
                         restarting.last = link.member.clone();
                     }
-                    if let Some(token) = restarting.token.take() {
-                        self.node.jobs.offers.withdraw(token);
-                    }
+                    restarting.offer = None;
                 }
                 Action::Finish(outcome) => return self.end_restart(outcome).await,
             }
@@ -202,7 +224,7 @@ impl Carried {
 
     async fn end_restart(&mut self, outcome: Outcome) -> Option<v1::JobEnded> {
         let restarting = self.restarting.take()?;
-        let (id, gone) = (self.id(), restarting.gone.name);
+        let (id, cause) = (self.id(), restarting.cause);
         let link = match (outcome, restarting.link) {
             (Outcome::Runs, Some(link)) => link,
             (outcome, _) => {
@@ -210,9 +232,8 @@ impl Carried {
                     Outcome::Lost(why) => why,
                     Outcome::Runs => "nobody runs it".to_owned(),
                 };
-                let sentence = format!(
-                    "node {gone} went away, and job {id} cannot go on from its last image: {why}"
-                );
+                let sentence =
+                    format!("{cause}, and job {id} cannot go on from its last image: {why}");
                 return Some(job_failed(sentence, home::LOST));
             }
         };
@@ -233,8 +254,7 @@ impl Carried {
         let _ = self.say(Output::Resumed(resumed)).await; // that the command is gone is seen next
         self.put_terminal().await;
         self.put_what_waits().await;
-        let sentence =
-            format!("node {gone} is gone; job {id} goes on from its state of {age} s ago on {now}");
+        let sentence = format!("{cause}; job {id} goes on from its state of {age} s ago on {now}");
         let _ = self.notify(sentence).await; // that the command is gone is seen next
         None
     }
@@ -296,19 +316,19 @@ impl Search {
         for member in self.candidates().await {
             self.tried.insert(member.id);
             match self.try_node(member).await {
-                Ok((link, token)) => return Found::Node(link, token, self.tried),
+                Ok((link, offer)) => return Found::Node(link, offer, self.tried),
                 Err(sentence) => why = Some(sentence),
             }
         }
         Found::Nobody(why, self.tried)
     }
 
-    async fn try_node(&self, member: Member) -> Result<(Link, ImagesToken), String> {
+    async fn try_node(&self, member: Member) -> Result<(Link, Offer), String> {
         let checked = preflight::check(&self.node, &member, self.caller.clone(), None).await;
         checked.map_err(|status| status.message().to_owned())?;
         let (token, target) = (images::new_token(), member.id);
-        let offers = &self.node.jobs.offers;
-        offers.put(token, target, Arc::clone(&self.kept.images));
+        self.node.jobs.offers.put(token, target, Arc::clone(&self.kept.images));
+        let offer = Offer { node: Arc::clone(&self.node), token };
         let brought = RestoreJob {
             start: self.start.clone(),
             source: self.node.view().me(),
@@ -318,8 +338,7 @@ impl Search {
                 ..self.kept.frozen.clone()
             },
         };
-        let link = Link::bring(&self.node, member, brought, &self.caller).await;
-        link.map(|link| (link, token)).inspect_err(|_| offers.withdraw(token))
+        Ok((Link::bring(&self.node, member, brought, &self.caller).await?, offer))
     }
 
     /// The nodes that were not tried yet, in the order in which they are: where it was to stay, the best, the others,

@@ -94,8 +94,8 @@ pub(super) fn restore(
         fs::read_to_string(brought.images.join(NUMBER)).or_refuse("find its first process")?;
     let first = number.trim().parse().ok().and_then(Pid::from_raw);
     let first = first.ok_or_else(|| Refusal::new("the job has no first process"))?;
-    // Nothing of the machine's mounts stays in use because of this job.
-    view::leave(&brought.scratch)?;
+    // Nothing of the machine's mounts stays in use because of this job. It runs already, whatever becomes of that.
+    let _ = view::leave(&brought.scratch);
     Ok((daemon, first, pager))
 }
 

@@ -188,7 +188,9 @@ impl Session {
                 }
             }
             Event::AskAgain => {
-                if self.cut.elapsed() > self.patience {
+                // Nobody can go on with a job that has ended: how it did is kept for as long as for any.
+                let patience = if self.state.has_ended() { PATIENCE } else { self.patience };
+                if self.cut.elapsed() > patience {
                     return Then::Ends;
                 }
                 self.ask_at = tokio::time::Instant::now() + ASK_AGAIN;

@@ -72,6 +72,11 @@ impl State {
         self.pid != 0 || self.is_let_go
     }
 
+    /// Whether it is known how it ended.
+    pub(super) const fn has_ended(&self) -> bool {
+        self.ended.is_some()
+    }
+
     /// Whether more may be read from the job.
     pub(super) fn has_room(&self) -> bool {
         self.output.len().max(self.error.len()) + PIECE <= MAX_UNHEARD && self.ended.is_none()
@@ -127,8 +132,9 @@ impl State {
                 self.taken += more;
                 Output::Taken(self.taken)
             }
+            // Who runs it says how much it has that it could not pass on. More may have come here since.
             Output::Frozen(frozen) => Output::Frozen(v1::JobFrozen {
-                received: self.input.position(),
+                received: self.taken + frozen.received,
                 output: Some(all(&self.output)),
                 error: Some(all(&self.error)),
                 ..frozen
@@ -200,11 +206,11 @@ mod tests {
         assert!(state.runs());
         assert_eq!(state.said(Output::Output(piece(0, "abc"))), Output::Output(piece(0, "abc")));
         assert_eq!(state.said(Output::Output(piece(0, "de"))), Output::Output(piece(3, "de")));
-        hear(&mut state, Input::Heard(v1::JobHeard { output: 1, error: 0 }));
+        hear(&mut state, Input::Heard(v1::JobHeard { output: 1, error: 0, taken: 0 }));
         state.said(Output::Stopped(20));
         state.said(Output::Taken(4));
         assert_eq!(state.said(Output::Taken(2)), Output::Taken(6));
-        let says: Vec<Output> = state.again(v1::JobHeard { output: 3, error: 0 }).into();
+        let says: Vec<Output> = state.again(v1::JobHeard { output: 3, error: 0, taken: 0 }).into();
         let resumed = v1::JobResumed { received: 0, pid: 7, number: Some(0) };
         assert_eq!(
             says,
@@ -217,7 +223,7 @@ mod tests {
         );
         hear(&mut state, Input::Signal(libc::SIGCONT));
         state.said(Output::Ended(v1::JobEnded::default()));
-        let last = state.again(v1::JobHeard { output: 5, error: 0 }).pop_back();
+        let last = state.again(v1::JobHeard { output: 5, error: 0, taken: 0 }).pop_back();
         assert_eq!(last, Some(Output::Ended(v1::JobEnded::default())));
         assert!(!state.has_room(), "nothing follows its end");
     }
@@ -265,8 +271,11 @@ mod tests {
         let mut old = State::default();
         hear(&mut old, Input::Input(piece(0, "input")));
         old.said(Output::Output(piece(0, "abc")));
-        hear(&mut old, Input::Heard(v1::JobHeard { output: 1, error: 0 }));
-        let frozen = old.said(Output::Frozen(v1::JobFrozen::default()));
+        hear(&mut old, Input::Heard(v1::JobHeard { output: 1, error: 0, taken: 0 }));
+        old.said(Output::Taken(2));
+        hear(&mut old, Input::Input(piece(5, "later")));
+        let frozen = v1::JobFrozen { received: 3, ..v1::JobFrozen::default() };
+        let frozen = old.said(Output::Frozen(frozen));
         let Output::Frozen(frozen) = frozen else { panic!("{frozen:?}") };
         let kept =
             |piece: Option<v1::JobBytes>| piece.map(|it| (it.at, it.bytes)).unwrap_or_default();
@@ -276,6 +285,8 @@ mod tests {
         assert_eq!(says[1..], [Output::Output(piece(1, "bc")), Output::Taken(3)]);
         assert_eq!(new.said(Output::Output(piece(0, "d"))), Output::Output(piece(3, "d")));
         assert_eq!(hear(&mut new, Input::Input(piece(0, "input"))), Word::Known);
+        let later = Input::Input(piece(5, "later"));
+        assert_eq!(hear(&mut new, later.clone()), Word::ToGuest(later));
     }
 
     #[test]

@@ -239,7 +239,8 @@ impl Session {
 
     /// What has arrived.
     pub(super) const fn heard(&self) -> v1::JobHeard {
-        v1::JobHeard { output: self.output.position(), error: self.error.position() }
+        let (output, error) = (self.output.position(), self.error.position());
+        v1::JobHeard { output, error, taken: self.taken }
     }
 
     fn put_size(&mut self) {
