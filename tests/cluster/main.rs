@@ -13,6 +13,7 @@ mod figures;
 mod forming;
 mod frozen;
 mod held;
+mod late_answers;
 mod later;
 mod mounting;
 mod name_space;

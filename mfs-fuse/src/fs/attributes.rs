@@ -30,7 +30,7 @@ impl MountedFs {
         fh: Option<Fh>,
     ) -> Result<Attr, Errno> {
         let subject = self.subject(ino)?;
-        let (node, file) = match subject {
+        let (node, home, file) = match subject {
             Subject::File { node, file, home } => {
                 self.cache.later.settled((node, home)).await;
                 // What was written tells them, too, and so does the directory.
@@ -42,7 +42,7 @@ impl MountedFs {
                     self.inodes.saw(ino, &attr);
                     return Ok(Attr { ino, ..attr });
                 }
-                (node, self.current_id(&request.origin(), ino, file).await)
+                (node, home, self.current_id(&request.origin(), ino, file).await)
             }
             Subject::NodeRoot(node) => {
                 if self.nodes.is_root_due(node) {
@@ -78,6 +78,10 @@ impl MountedFs {
                     return Ok(Attr { ino, nlink: 0, ..attr });
                 }
                 Err(Errno::Stale) if let Some(attr) = self.inodes.removed(ino) => return Ok(attr),
+                // The home is back, and has not all of the file yet.
+                Ok(_) if self.backlog.has((node, home)) => {
+                    self.settle_closed(request.asker, (node, home)).await?;
+                }
                 answer => {
                     let attr = answer?;
                     self.inodes.saw(ino, &attr);
@@ -144,7 +148,7 @@ impl MountedFs {
         if place.is_root {
             self.nodes.saw_root(place.node, attr.clone());
         }
-        Ok(Attr { ino, ..attr })
+        Ok(self.believed_anyhow(request, key, Attr { ino, ..attr }).await)
     }
 
     /// Whether the caller may.

@@ -107,6 +107,14 @@ impl Backlog {
         let _ = waits.await; // dropped: it is
     }
 
+    /// Waits until nothing of any file is left.
+    pub(super) async fn settle_all(&self) {
+        let files: Vec<Key> = self.inner.lock().files.keys().copied().collect();
+        for key in files {
+            self.settle(key).await;
+        }
+    }
+
     /// Takes in nothing any more, and lets go of all that is there. How many bytes that were.
     pub(super) fn end(&self) -> usize {
         let mut inner = self.inner.lock();

@@ -184,6 +184,27 @@ impl MountedFs {
         Ok(attr)
     }
 
+    /// Attributes in an answer that the kernel believes whatever it was told since it asked (fs/fuse/dir.c: of chmod(2),
+    /// link(2), open(2) by another name). If others may have made the file longer meanwhile it is asked once more: the
+    /// kernel would cut mappings short, and lose what was stored there.
+    pub(super) async fn believed_anyhow(
+        self: &Arc<Self>,
+        request: &Request,
+        key: Key,
+        attr: Attr,
+    ) -> Attr {
+        let (node, home) = key;
+        let may_have_grown = attr.kind == FileKind::Regular
+            && self.cache.pages.is_known(key)
+            && self.cache.node(node).attr_if_held(since_boot(), home).is_none();
+        if !may_have_grown {
+            return attr;
+        }
+        // It is looked again when the kernel has taken in the answer.
+        self.cache.growing.follow(key);
+        self.getattr(request, attr.ino, None).await.unwrap_or(attr)
+    }
+
     /// Answers who is about to read what the kernel keeps by what is known, once the kernel knows how long the file is. It
     /// drops the answer if it is told meanwhile to ask again, and would read as far as it knew before.
     pub async fn taken_in(

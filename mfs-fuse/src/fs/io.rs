@@ -164,9 +164,12 @@ impl MountedFs {
             Place { file: entry.file.clone(), home: entry.attr.ino, is_root: false, ..place };
         let file = Subject::File { node: place.node, file: place.file.clone(), home: place.home };
         let is_new = self.inodes.number_of(&file).is_none();
-        let attr = self.admit(place.node, entry);
-        let (caller, found) = (request.caller.clone(), (attr.ino, attr.kind));
+        let mut attr = self.admit(place.node, entry);
         let (node, home) = (place.node, place.home);
+        if !is_new {
+            attr = self.believed_anyhow(request, (node, home), attr).await;
+        }
+        let (caller, found) = (request.caller.clone(), (attr.ino, attr.kind));
         let opened = self.opened(caller, found, place, open, (access, flags));
         Ok((self.trust_made((parent, &name), node, (home, is_new), attr), opened))
     }
@@ -300,8 +303,8 @@ impl MountedFs {
             {
                 return Ok(size);
             }
-            self.settle_backlog(asker, open).await?;
         }
+        self.settle_backlog(asker, open).await?;
         let number = open.bring_home(asker).await?;
         let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
         let is_last = used.inspect(|used| used.writes()).is_some_and(Used::is_brief);
@@ -475,7 +478,7 @@ impl MountedFs {
     ) -> Result<u64, Errno> {
         let handle = self.handle(fh)?;
         let open = file_of(&handle)?;
-        self.write_kept_for(asker, (open.node, open.home), None).await?;
+        self.settle_backlog(asker, open).await?;
         let seek = op::Seek { open: open.bring_home(asker).await?, offset, whence };
         open.backing.call(&open.origin(asker), seek).await
     }

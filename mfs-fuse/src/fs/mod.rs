@@ -57,6 +57,7 @@ mod write_back;
 pub mod write_behind;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Entry};
@@ -86,6 +87,9 @@ use self::restored::Restored;
 use self::selection::Selections;
 use self::traffic::Traffic;
 use self::write_back::Conflicts;
+
+/// How long a mount that ends waits for what could not be written yet: a home that is back is tried twice a second.
+const LAST_CHANCE: Duration = Duration::from_secs(1);
 
 /// A mounted cluster.
 #[derive(Debug)]
@@ -204,6 +208,8 @@ impl MountedFs {
     pub async fn release_all(self: &Arc<Self>) {
         self.write_all_kept().await;
         self.do_all_later().await;
+        // A home that is back this moment gets what waits for it.
+        let _ = tokio::time::timeout(LAST_CHANCE, self.backlog.settle_all()).await;
         let lost = self.backlog.end();
         if lost > 0 {
             tracing::error!(

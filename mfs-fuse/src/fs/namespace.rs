@@ -118,9 +118,12 @@ impl MountedFs {
         let entry = answer.result.map_err(|errno| self.gone(&place, errno))?;
         self.touch_root(request, &place);
         let home = entry.attr.ino;
-        let attr = self.admit(place.node, entry);
+        let mut attr = self.admit(place.node, entry);
         if attr.kind == FileKind::Directory {
             self.inodes.place(attr.ino, parent, &name);
+        }
+        if linked.is_some() {
+            attr = self.believed_anyhow(request, (place.node, home), attr).await;
         }
         Ok(self.trust_made((parent, &name), place.node, (home, linked.is_none()), attr))
     }

@@ -171,7 +171,7 @@ impl MountedFs {
         }
     }
 
-    async fn settle_file(&self, key: Key) -> Result<(), Errno> {
+    pub(super) async fn settle_file(&self, key: Key) -> Result<(), Errno> {
         let settled = self.backlog.settle(key);
         if self.terms().hard {
             settled.await;

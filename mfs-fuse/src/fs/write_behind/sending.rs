@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mfs::client::Answered;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Piece};
 use mfs::types::{DataVersion, Errno, SetAttr};
@@ -64,7 +65,13 @@ impl MountedFs {
             returns: returning.is_some(),
             appends: false,
         };
-        let answer = open.backing.call_leased(&open.origin(nobody), write).await;
+        // After what waits for the home to be back, or that would undo it. What is set cannot wait there.
+        let waits = self.backlog.has(key) && (!sets || self.settle_file(key).await.is_err());
+        let answer = if waits {
+            Answered::without(Err(Errno::HostDown))
+        } else {
+            open.backing.call_leased(&open.origin(nobody), write).await
+        };
         if let Some(returning) = returning {
             returning.end(since_boot(), &answer);
         }

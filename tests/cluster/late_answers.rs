@@ -1,0 +1,51 @@
+//! Answers of a home that arrive late, when the kernel that gets them has been told something newer.
+
+use std::time::Duration;
+
+use mfs_tests::{Setup, eventually};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Maps two pages of a file that has one by then, and loads from the second as soon as it is there, until it is told to stop.
+const LOADER: &str = "
+import mmap, os, time
+pages = mmap.mmap(os.open('/mfs/n3/data/f', os.O_RDONLY), 8192, prot=mmap.PROT_READ)
+pages[0]; open('/tmp/mapped', 'w').close()
+while not os.path.exists('/tmp/grown'): time.sleep(0.02)
+pages[4096]; open('/tmp/loaded', 'w').close()
+while not os.path.exists('/tmp/stop'): pages[4096]";
+
+/// A node changes a file that another makes longer, and learns of that first.
+#[test]
+fn a_late_answer_cuts_no_mapping_short() {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    n3.run("mkdir -p /data /run/mfs && mkfifo /run/mfs/go-on");
+    let changes = [("SetAttributes", "chmod 600 f"), ("Link", "ln f ../linked")];
+    for (operation, change) in changes {
+        n1.run("rm -f /tmp/mapped /tmp/grown /tmp/loaded /tmp/stop");
+        n3.run("rm -f /data/f && head -c 8192 /dev/zero >/data/f");
+        n3.kill_daemon();
+        n3.start_failing(&format!("reply:{operation}=hold"));
+        eventually("n1 sees it", LONG, || n1.try_run("test -e /mfs/n3/data/f").status.success());
+        let mut loader = n1.command("python3").args(["-c", LOADER]).spawn().expect("it starts");
+        eventually("it has mapped it", LONG, || n1.path("/tmp/mapped").exists());
+        // Not by truncate(1), which does not wait until others have let go of the file.
+        n3.run("dd if=/dev/null of=/data/f bs=4096 seek=1 status=none");
+        let change = format!("cd /mfs/n3/data && {change}");
+        let mut change = n1.command("sh").args(["-c", &change]).spawn().expect("it starts");
+        eventually("it is changed", LONG, || {
+            n3.run("cat /run/mfs/mfsd.log").contains("fail point reply")
+        });
+        n2.run("head -c 4096 /dev/zero >>/mfs/n3/data/f && true");
+        n1.run("touch /tmp/grown");
+        eventually("it has loaded", LONG, || n1.path("/tmp/loaded").exists());
+        n3.run("echo >/run/mfs/go-on");
+        assert!(change.wait().expect("it is a child").success());
+        // For the kernel to take it in, and for whoever sets it right.
+        std::thread::sleep(Duration::from_secs(1));
+        n1.run("touch /tmp/stop");
+        let ended = loader.wait().expect("it is a child");
+        assert!(ended.success(), "{operation}: {ended}");
+    }
+}
