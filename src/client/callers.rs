@@ -12,9 +12,10 @@
 use std::future::pending;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::patience::Interrupted;
@@ -29,11 +30,27 @@ const LAST: Duration = Duration::from_secs(1);
 /// After a round that took some time it rests for so many times that.
 const REST: u32 = 20;
 
+/// How exactly it is known how long somebody has waited.
+const TICK: Duration = Duration::from_millis(100);
+
 /// Those who have waited for a while.
 #[derive(Default)]
 pub(super) struct Callers {
     watched: Arc<Mutex<Watched>>,
+    clock: Arc<Clock>,
 }
+
+/// Ticks as long as anybody waits. Nearly all answers come before the first tick, and a timer for each call would be work
+/// for nothing: one that is due before all others wakes the thread that waits for them.
+#[derive(Default)]
+struct Clock {
+    tick: Notify,
+    waiting: AtomicUsize,
+    runs: AtomicBool,
+}
+
+/// Somebody who waits.
+struct Waits<'a>(&'a Clock);
 
 #[derive(Default)]
 struct Watched {
@@ -51,16 +68,29 @@ struct Watch {
 // === impl Callers ===
 
 impl Callers {
-    /// Ends when `interrupted` says so, asked from time to time; never without one. It costs a timer until
-    /// the caller has waited for a while.
+    /// Ends when `interrupted` says so, asked from time to time; never without one.
     pub(super) async fn interrupted(&self, interrupted: Option<&Interrupted>) {
         let Some(interrupted) = interrupted else { return pending().await };
-        sleep(FIRST).await;
+        self.waited(FIRST).await;
         let (tell, told) = oneshot::channel();
         self.add(Watch { interrupted: Arc::clone(interrupted), tell });
         if told.await.is_err() {
             // The runtime ends, and all that waits on it; or the caller cannot be asked.
             pending().await
+        }
+    }
+
+    /// Ends when `time` is over, or up to a tick later.
+    pub(super) async fn waited(&self, time: Duration) {
+        let clock = &self.clock;
+        clock.waiting.fetch_add(1, Ordering::SeqCst);
+        let _waits = Waits(clock);
+        if !clock.runs.swap(true, Ordering::SeqCst) {
+            tokio::spawn(Arc::clone(clock).run());
+        }
+        // The first tick may come at once.
+        for _ in 0..=time.as_millis().div_ceil(TICK.as_millis()) {
+            clock.tick.notified().await;
         }
     }
 
@@ -70,6 +100,31 @@ impl Callers {
         if !mem::replace(&mut watched.is_asked, true) {
             tokio::spawn(ask(Arc::clone(&self.watched)));
         }
+    }
+}
+
+// === impl Clock ===
+
+impl Clock {
+    async fn run(self: Arc<Self>) {
+        loop {
+            sleep(TICK).await;
+            self.tick.notify_waiters();
+            if self.waiting.load(Ordering::SeqCst) == 0 {
+                self.runs.store(false, Ordering::SeqCst);
+                // Who has come in between has found it running.
+                let is_awaited = self.waiting.load(Ordering::SeqCst) > 0;
+                if !is_awaited || self.runs.swap(true, Ordering::SeqCst) {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Waits<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -30,6 +30,9 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How long the end of a session may take to be said.
 const GOODBYE: Duration = Duration::from_secs(1);
 
+/// It looks around at least so often.
+const LONGEST_SLEEP: Duration = Duration::from_secs(3_600);
+
 /// What a caller is answered through.
 pub(super) type Answering = oneshot::Sender<Answered<Outcome>>;
 
@@ -119,14 +122,14 @@ impl Driver {
     pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         self.look_at_view();
         let mut ended = None;
+        let sleep = tokio::time::sleep(LONGEST_SLEEP);
+        tokio::pin!(sleep);
         loop {
-            let wake = self.maintain();
-            let sleep = async {
-                match wake {
-                    Some(at) => tokio::time::sleep_until(at.into()).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let wake = self.maintain().unwrap_or_else(|| now() + LONGEST_SLEEP).into();
+            // A later time is not worth a new timer: who wakes too early looks again.
+            if wake < sleep.deadline() || sleep.is_elapsed() {
+                sleep.as_mut().reset(wake);
+            }
             tokio::select! {
                 command = commands.recv() => match command {
                     Some(Command::Submit(submission, answering)) => {
@@ -152,7 +155,7 @@ impl Driver {
                     Ok(()) => self.look_at_view(),
                     Err(_) => break, // the mount ends
                 },
-                () = sleep => self.step(Event::Tick),
+                () = &mut sleep => self.step(Event::Tick),
             }
             if self.reach.is_removed() {
                 tracing::info!("node {} is no member any more", self.node.short());

@@ -29,8 +29,8 @@ use crate::types::{Caller, Errno, ExportId, Incarnation, NodeId, NodeName, OpenI
 /// sooner than after this.
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
-/// When a caller has waited this long, it is asked whether it waits for ever.
-const INSISTS_AFTER: Duration = Duration::from_millis(300);
+/// When a caller has waited about this long, it is asked whether it waits for ever.
+const INSISTS_AFTER: Duration = Duration::from_millis(200);
 
 /// How this client presents itself, and what it may use.
 #[derive(Debug, Clone)]
@@ -297,7 +297,7 @@ impl Peers {
         }
         let mut waiting = Waiting { door, id, answered: false };
         let insisting = async {
-            tokio::time::sleep(INSISTS_AFTER).await;
+            self.callers.waited(INSISTS_AFTER).await;
             if patience.insists().await {
                 drop(door.commands.send(Command::Insist(id)));
             }

@@ -70,23 +70,6 @@ impl OpenFile {
         Ok(ReadData { data: buffer.into(), version: None })
     }
 
-    /// Reads if the page cache can answer at once and in full; `None` if it would take the disk, so
-    /// that the thread of a runtime may try this first.
-    pub fn read_cached(&self, offset: u64, size: u32) -> Option<ReadData> {
-        let fd = self.as_fd()?;
-        if self.flags().contains(OpenFlags::DIRECT) {
-            return None;
-        }
-        let mut buffer = vec![0; size.min(Export::MAX_IO) as usize];
-        let mut parts = [std::io::IoSliceMut::new(&mut buffer)];
-        let read = rustix::io::preadv2(fd, &mut parts, offset, ReadWriteFlags::NOWAIT).ok()?;
-        if read < buffer.len() {
-            return None; // the end of the file, or the end of what is cached: the pool finds out
-        }
-        m::SERVER_READ_BYTES.add(read as u64);
-        Some(ReadData { data: buffer.into(), version: None })
-    }
-
     fn read_direct(&self, offset: u64, size: usize) -> Result<ReadData, Errno> {
         let fd = self.descriptor()?;
         let mut buffer = vec![0; size + DIRECT_ALIGNMENT];

@@ -1,6 +1,6 @@
 //! Data of open files: appending, holes, copies, space, direct I/O.
 
-use mfs::types::op::{CopyRange, Fallocate, Seek, Sync};
+use mfs::types::op::{CopyRange, Fallocate, Seek};
 use mfs::types::{Access, Caller, Errno, FallocateMode, OpenFlags, SeekWhence};
 
 use crate::lab::{Lab, needs_root, open_id};
@@ -107,25 +107,6 @@ fn direct_io_works_aligned_and_is_refused_unaligned_as_locally() {
     let skip = buffer.as_ptr().align_offset(4096);
     let theirs = local.read_at(&mut buffer[skip..skip + 4096], 3);
     assert_eq!(lab.read(1, 3, 4096).is_ok(), theirs.is_ok());
-}
-
-#[test]
-fn what_is_cached_is_read_at_once() {
-    needs_root();
-    use mfs::export::Opens;
-    let lab = Lab::new();
-    open_new(&lab, "f", 1, OpenFlags::empty());
-    lab.write(1, 0, &[9; 8192]).unwrap();
-    let open = lab.opens.find(open_id(1)).unwrap();
-    // Where the file system can tell what is cached; tmpfs and overlay cannot.
-    if let Some(read) = open.read_cached(0, 4096) {
-        assert_eq!(read.data, vec![9; 4096]);
-    }
-    assert!(open.read_cached(4096, 8192).is_none(), "the end is for the pool");
-    for (open, data_only) in [(1, true), (1, false)] {
-        let sync = Sync { open: open_id(open), data_only };
-        assert_eq!(lab.call(&Caller::root(), sync), Ok(()));
-    }
 }
 
 #[test]
