@@ -111,7 +111,9 @@ uninstall:
 	    $(DESTDIR)$(MANDIR)/man8/mount.mfs.8 $(DESTDIR)$(BASHDIR)/mfs $(DESTDIR)$(ZSHDIR)/_mfs $(DESTDIR)$(FISHDIR)/mfs.fish
 	rm -rf $(DESTDIR)$(DOCDIR)
 	@test -n "$(DESTDIR)" || { scripts/installed remove; rm -rf $(STATEDIR)/criu; }
-	@echo "left alone: /etc/mfs, /var/lib/mfs and the line of /etc/fstab"
+	@echo "left alone: /etc/mfs and /var/lib/mfs"
+	@test -n "$(DESTDIR)" || ! grep -qs '^[^#]*[[:space:]]mfs[[:space:]]' /etc/fstab || \
+	    echo "take the line of type mfs out of /etc/fstab: the next boot would fail at it"
 
 clean:
 	cargo clean

@@ -70,7 +70,7 @@ Usage: mfsd [--config FILE] [--state DIR] [--runtime DIR] [--detach] [--check]
 
 Examples:
   mfsd --check
-  mfsd --detach </dev/null >>/run/mfs/mfsd.log 2>&1 &
+  mkdir -p /run/mfs && mfsd --detach </dev/null >>/run/mfs/mfsd.log 2>&1 &
 
 Environment: MFS_LOG sets what is logged, as in MFS_LOG=debug or MFS_LOG=info,mfsd=debug.
 MFS_CRIU names the CRIU that moves jobs, instead of that in PATH or in the state directory.

@@ -16,7 +16,7 @@ use crate::out::{print, print_json};
 /// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  mfs join MFS1-... 192.168.1.53\n  mfs join MFS1-...              (finds the cluster on the local network)\n  mfs join --ssh admin@alpha     (fetches a token over ssh)"
+    after_help = "Examples:\n  mfs join MFS1-... 192.168.1.53\n  mfs join MFS1-...              (finds the cluster on the local network)\n  mfs join --ssh root@alpha      (fetches a token over ssh, from the first machine)"
 )]
 pub(crate) struct Args {
     /// The token that `mfs init` or `mfs token create` printed
