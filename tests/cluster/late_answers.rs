@@ -20,8 +20,8 @@ while not os.path.exists('/tmp/stop'): pages[4096]";
 fn a_late_answer_cuts_no_mapping_short() {
     let cluster = Setup::nodes(3).up();
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
-    n3.run("mkdir -p /data /run/mfs && mkfifo /run/mfs/go-on");
-    let changes = [("SetAttributes", "chmod 600 f"), ("Link", "ln f ../linked")];
+    n3.run("mkdir -p /data/other /run/mfs && mkfifo /run/mfs/go-on");
+    let changes = [("SetAttributes", "chmod 600 f"), ("Link", "ln f other/linked")];
     for (operation, change) in changes {
         n1.run("rm -f /tmp/mapped /tmp/grown /tmp/loaded /tmp/stop");
         n3.run("rm -f /data/f && head -c 8192 /dev/zero >/data/f");
@@ -35,9 +35,9 @@ fn a_late_answer_cuts_no_mapping_short() {
         let change = format!("cd /mfs/n3/data && {change}");
         let mut change = n1.command("sh").args(["-c", &change]).spawn().expect("it starts");
         eventually("it is changed", LONG, || {
-            n3.run("cat /run/mfs/mfsd.log").contains("fail point reply")
+            n3.run("cat /run/mfs/mfsd.log").contains(&format!("fail point reply of {operation:?}"))
         });
-        n2.run("head -c 4096 /dev/zero >>/mfs/n3/data/f && true");
+        n2.run("head -c 4096 /dev/zero >>/mfs/n3/data/f");
         n1.run("touch /tmp/grown");
         eventually("it has loaded", LONG, || n1.path("/tmp/loaded").exists());
         n3.run("echo >/run/mfs/go-on");

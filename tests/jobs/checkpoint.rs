@@ -39,8 +39,9 @@ impl<'a> Kept<'a> {
     fn begin_as(cluster: &'a Cluster, before: &str, seconds: &str, line: &str) -> Self {
         let n1 = cluster.node(1);
         n1.run(&format!("chmod 1777 /data; cat >/data/job.sh <<'EOF'\n{line}\nEOF"));
+        // A job ignores what its command does, and the tests may run under nohup(1).
         let run = format!(
-            "cd /data && exec {before} mfs run --checkpoint {seconds} -n n2 -- sh /data/job.sh"
+            "cd /data && exec env --default-signal=HUP {before} mfs run --checkpoint {seconds} -n n2 -- sh /data/job.sh"
         );
         let mut command = n1.command("sh");
         command.args(["-c", &run]);

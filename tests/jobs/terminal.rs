@@ -15,6 +15,7 @@ const LONG: Duration = Duration::from_secs(60);
 const PERSON: &str = r#"
 import fcntl, os, pty, signal, struct, sys, termios
 signal.alarm(60)
+signal.signal(signal.SIGINT, signal.SIG_DFL)  # ignored by tests that were started in the background
 command, wait_for, typed = sys.argv[1], sys.argv[2].encode(), sys.argv[3].encode().decode('unicode_escape').encode()
 pid, fd = pty.fork()
 if pid == 0:
