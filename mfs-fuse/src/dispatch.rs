@@ -111,7 +111,7 @@ impl fuser::Filesystem for Port {
 
     fn readlink(&self, r: &fuser::Request, number: INodeNo, reply: fuser::ReplyData) {
         let (asker, ino) = (asker(r), ino(number));
-        if let Some(target) = self.fs.target_at_once(asker, ino) {
+        if let Some(target) = self.fs.target_at_once(ino) {
             return Self::answer_known("readlink", reply, Ok(target));
         }
         self.answer("readlink", reply, move |fs| async move {
@@ -270,7 +270,7 @@ impl fuser::Filesystem for Port {
         let (asker, fh) = (asker(r), fh(handle));
         // Only what a read(2) asks for names its owner (fs/fuse/file.c); the rest fills pages.
         let pages = owner.is_none();
-        if let Some(data) = self.fs.known_read(asker, fh, (offset, size), pages) {
+        if let Some(data) = self.fs.known_read(fh, (offset, size), pages) {
             return Self::answer_known("read", reply, Ok(data));
         }
         self.answer("read", reply, move |fs| async move {

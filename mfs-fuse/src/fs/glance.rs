@@ -49,13 +49,13 @@ impl MountedFs {
         if self.is_doubtful(asker, ino) {
             return None;
         }
-        let known = self.known_attr(asker, ino).filter(|(attr, _)| !self.is_read_past(attr));
+        let known = self.known_attr(ino).filter(|(attr, _)| !self.is_read_past(attr));
         known.or_else(|| self.seen_attr(ino)).or_else(|| self.attr_meanwhile(asker, ino))
     }
 
     /// [`Self::readlink`] by what is remembered, or by a look.
-    pub fn target_at_once(&self, asker: Asker, ino: InodeNo) -> Option<Bytes> {
-        self.known_target(asker, ino).or_else(|| self.seen_target(ino))
+    pub fn target_at_once(&self, ino: InodeNo) -> Option<Bytes> {
+        self.known_target(ino).or_else(|| self.seen_target(ino))
     }
 
     /// [`Self::open`] of a file of this node for reading.

@@ -94,21 +94,11 @@ impl MountedFs {
     }
 
     /// [`Self::read`] of what is remembered.
-    pub fn known_read(
-        &self,
-        asker: Asker,
-        fh: Fh,
-        (offset, size): (u64, u32),
-        pages: bool,
-    ) -> Option<Bytes> {
-        if pages {
-            self.known_pages(asker, fh, offset, size)
-        } else {
-            self.known_data(asker, fh, offset, size)
-        }
+    pub fn known_read(&self, fh: Fh, (offset, size): (u64, u32), pages: bool) -> Option<Bytes> {
+        if pages { self.known_pages(fh, offset, size) } else { self.known_data(fh, offset, size) }
     }
 
-    fn known_data(&self, asker: Asker, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {
+    fn known_data(&self, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {
         let handle = self.handles.find(fh)?;
         let open = handle.as_open()?;
         if open.access.writes() {
@@ -116,7 +106,7 @@ impl MountedFs {
         }
         let size = usize::try_from(size).ok()?;
         counted(Ask::Read, &self.cache.node(open.node), |cache, now| {
-            cache.data(now, asker.uid, open.home, offset, size)
+            cache.data(now, open.home, offset, size)
         })
     }
 
@@ -131,7 +121,7 @@ impl MountedFs {
     }
 
     /// What the kernel keeps: it may, as it keeps others of the file's pages already.
-    fn known_pages(&self, asker: Asker, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {
+    fn known_pages(&self, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {
         let handle = self.handles.find(fh)?;
         let open = handle.as_open()?;
         let (pages, key) = (&self.cache.pages, (open.node, open.home));
@@ -139,11 +129,11 @@ impl MountedFs {
         if open.access.writes() || (open.is_at_home() && !pages.is_leased(key)) {
             return None;
         }
-        self.known_data(asker, fh, offset, size)?;
+        self.known_data(fh, offset, size)?;
         open.kept.get_or_init(|| pages.keep(key, open.ino));
         let filling = pages.begin_at_once(key, open.ino, offset, size)?;
         // Once more: who asked for it back until now did not know of this reading.
-        let data = self.known_data(asker, fh, offset, size)?;
+        let data = self.known_data(fh, offset, size)?;
         let read = op::ReadData { data, version: None };
         filling.end(Leases::HANDLE, Some(&read)).ok()?;
         Some(read.data)

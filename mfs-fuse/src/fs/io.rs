@@ -214,7 +214,7 @@ impl MountedFs {
         let open = file_of(&handle)?;
         self.settle_backlog(asker, open).await?;
         if self.fetch_around(&handle, asker, (offset, size), pages).await
-            && let Some(known) = self.known_read(asker, fh, (offset, size), pages)
+            && let Some(known) = self.known_read(fh, (offset, size), pages)
         {
             return Ok(known);
         }

@@ -16,7 +16,7 @@ use mfs::wire::features;
 use super::MountedFs;
 use super::attributes::unlabelled;
 use super::backing::Backing;
-use super::cache::{NamedAt, NodeCache, Reached};
+use super::cache::{NamedAt, NodeCache, Permission, Reached};
 use super::handle_map::{Fh, OpenedHere};
 use super::here::is_allowed;
 use super::inode_map::Subject;
@@ -127,9 +127,12 @@ impl MountedFs {
             && !self.is_looking();
         let is_found = is_followed || attr.kind == FileKind::Regular;
         let at = is_found.then(|| self.named_at(parent, name)).flatten();
+        let followed_in = at.as_ref().filter(|_| is_followed).map(|at| at.home);
         let found = at.map_or(Duration::ZERO, |at| cache.let_find(since_boot(), home, at));
-        let name =
-            if found.is_zero() && is_followed { cache.follow(since_boot(), home) } else { found };
+        let name = match followed_in {
+            Some(parent) if found.is_zero() => cache.follow(since_boot(), parent, home),
+            Some(_) | None => found,
+        };
         // The answer to a lookup has room for one number: where programs see another one, the kernel asks for it. It asks, too,
         // as long as it may find the file by a name that leads elsewhere by now: then it hears of that.
         let may_lend = attr.ino == self.inodes.shown(attr.ino)
@@ -188,7 +191,7 @@ impl MountedFs {
 
     /// [`Self::getattr`] of what is remembered, and of what is the mount's own, and how long the kernel may believe
     /// it.
-    pub fn known_attr(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
+    pub fn known_attr(&self, ino: InodeNo) -> Option<(Attr, Duration)> {
         let subject = self.inodes.find(ino)?;
         let (node, home) = match &subject {
             // Of what it says only the number of nodes ever changes.
@@ -199,17 +202,15 @@ impl MountedFs {
             Subject::NodeRoot(node) => (*node, self.cache.node(*node).root()?.1),
             Subject::File { node, home, .. } => (*node, *home),
         };
-        let (attr, time) = counted(Ask::GetAttr, &self.cache.node(node), |cache, now| {
-            let known = || Some((cache.attr(now, asker.uid, home)?, Duration::ZERO));
-            cache.lend(now, home, ino).or_else(known)
-        })?;
+        let (attr, time) =
+            counted(Ask::GetAttr, &self.cache.node(node), |cache, now| cache.lend(now, home, ino))?;
         Some((Attr { ino, ..attr }, self.believed_for((node, home), time)))
     }
 
     /// [`Self::readlink`] of what is remembered.
-    pub fn known_target(&self, asker: Asker, ino: InodeNo) -> Option<Bytes> {
+    pub fn known_target(&self, ino: InodeNo) -> Option<Bytes> {
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
-        let look = |cache: &NodeCache, now| cache.target(now, asker.uid, home);
+        let look = |cache: &NodeCache, now| cache.target(now, home);
         counted(Ask::ReadLink, &self.cache.node(node), look)
     }
 
@@ -248,7 +249,7 @@ impl MountedFs {
             return None;
         }
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
-        let look = |cache: &NodeCache, now| cache.xattr_names(now, asker.uid, home);
+        let look = |cache: &NodeCache, now| cache.xattr_names(now, home);
         counted(Ask::ListXattr, &self.cache.node(node), look)
     }
 
@@ -259,10 +260,11 @@ impl MountedFs {
         let (node, file, home) = self.at_home(&self.inodes.find(ino)?)?;
         let cache = self.cache.node(node);
         let attr = counted(Ask::OpenDir, &cache, |cache, now| {
-            let attr = cache.attr(now, asker.uid, home);
+            let attr = cache.attr(now, home);
             let directory = Reached { home, file: &file };
             let is_listed = || cache.listing(now, asker.uid, directory).is_some();
-            let may_list = attr.as_ref().is_some_and(|attr| is_allowed(attr, asker, false));
+            let may_list = attr.as_ref().is_some_and(|attr| is_allowed(attr, asker, false))
+                && cache.permits(now, asker.uid, home, Permission::Read);
             (may_list && self.handles.has_room(node, home) || is_listed()).then_some(attr)
         })?;
         self.open_here((node, home), ino, OpenedHere::new(file, asker, attr)).map(|(fh, _)| fh)

@@ -36,7 +36,7 @@ impl MountedFs {
         // It may concern so many stretches; what is not there then is read by itself.
         for _ in 0..=u64::from(size).div_ceil(STRETCH) {
             let wanted = (offset, size as usize);
-            let Some(plan) = cache.plan(since_boot(), asker.uid, open.home, wanted) else { break };
+            let Some(plan) = cache.plan(since_boot(), open.home, wanted) else { break };
             is_fetched |= !plan.ahead.is_empty();
             for fetch in plan.ahead {
                 // Whoever asked is not waited for, and may be gone before it is there.

@@ -19,6 +19,7 @@ mod node;
 mod pattern;
 mod proofs;
 mod room;
+mod squashed;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +40,7 @@ use self::node::Outstanding;
 pub use self::node::{Collecting, NodeCache, Reached};
 pub(super) use self::pattern::{Fetch, First, STRETCH};
 pub use self::proofs::Proven;
+pub(super) use self::squashed::Permission;
 use super::MountedFs;
 use super::growing::Growing;
 use super::later::Later;

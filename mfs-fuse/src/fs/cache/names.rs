@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 
 use super::memory::{Memory, Name};
 use super::node::{Inner, NodeCache};
+use super::squashed::Permission;
 
 /// How long the kernel may believe a name, if its lease lasts as long.
 const LONGEST: Duration = Duration::from_secs(5);
@@ -110,9 +111,10 @@ impl NodeCache {
             return Duration::ZERO;
         }
         let mut inner = self.inner.lock();
-        let Inner { holder, memory, names, trusts_root, .. } = &mut *inner;
         // It believes it whoever asks.
-        if !*trusts_root
+        let is_for_all = inner.permits_root(now, at.home, Permission::Search);
+        let Inner { holder, memory, names, .. } = &mut *inner;
+        if !is_for_all
             || !holder.holds(now, file, Leases::ATTRIBUTES)
             || !leads(now, (holder, memory), &at, file)
         {

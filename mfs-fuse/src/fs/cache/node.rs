@@ -20,6 +20,7 @@ use super::names::{NamedAt, Names};
 use super::pattern::Plan;
 use super::proofs::Proven;
 use super::room;
+use super::squashed::{Permission, ROOT};
 use crate::fs::ahead::Missed;
 use crate::fs::pages::Pages;
 
@@ -175,7 +176,7 @@ impl NodeCache {
 
     /// Whether the home takes a user for who he is: not root, unless it trusts that of this node.
     pub(in crate::fs) fn trusts(&self, uid: u32) -> bool {
-        uid != 0 || self.inner.lock().trusts_root
+        uid != ROOT || self.inner.lock().trusts_root
     }
 
     /// Whether a user may be answered before the home has done what he asks, which it would not refuse.
@@ -350,8 +351,8 @@ impl NodeCache {
     }
 
     /// Attributes of a file.
-    pub fn attr(&self, now: Duration, uid: u32, ino: InodeNo) -> Option<Attr> {
-        self.known(now, uid, (ino, Leases::ATTRIBUTES), |memory| memory.attr(ino))
+    pub fn attr(&self, now: Duration, ino: InodeNo) -> Option<Attr> {
+        self.known(now, (ino, Leases::ATTRIBUTES), |memory| memory.attr(ino))
     }
 
     /// Attributes of a file that the kernel may believe for so long, unless it is told to ask again for the file of
@@ -361,8 +362,7 @@ impl NodeCache {
             return None;
         }
         let mut inner = self.inner.lock();
-        // It believes them whoever asks.
-        if !inner.trusts_root || !inner.holder.holds(now, ino, Leases::ATTRIBUTES) {
+        if !inner.holder.holds(now, ino, Leases::ATTRIBUTES) {
             return None;
         }
         let attr = inner.memory.attr(ino)?;
@@ -373,18 +373,20 @@ impl NodeCache {
         Some((attr, left))
     }
 
-    /// How long the kernel may follow the name of a directory that it was just found by.
-    pub fn follow(&self, now: Duration, ino: InodeNo) -> Duration {
+    /// How long the kernel may follow the name of a directory that it was just found by, in `parent`.
+    pub fn follow(&self, now: Duration, parent: InodeNo, ino: InodeNo) -> Duration {
         let mut inner = self.inner.lock();
         // It follows it whoever asks.
-        if !inner.trusts_root || !inner.holder.holds(now, ino, Leases::PLACE) {
+        if !inner.permits_root(now, parent, Permission::Search)
+            || !inner.holder.holds(now, ino, Leases::PLACE)
+        {
             return Duration::ZERO;
         }
         inner.followed.add(now, ino);
         MOMENT
     }
 
-    /// Attributes of a file, whoever may use them.
+    /// Attributes of a file for the mount itself: that is no use of the node.
     pub fn attr_if_held(&self, now: Duration, ino: InodeNo) -> Option<Attr> {
         let mut inner = self.inner.lock();
         let held = inner.holder.holds(now, ino, Leases::ATTRIBUTES);
@@ -392,8 +394,8 @@ impl NodeCache {
     }
 
     /// What a symbolic link says.
-    pub fn target(&self, now: Duration, uid: u32, ino: InodeNo) -> Option<Bytes> {
-        self.known(now, uid, (ino, Leases::ATTRIBUTES), |memory| memory.target(ino))
+    pub fn target(&self, now: Duration, ino: InodeNo) -> Option<Bytes> {
+        self.known(now, (ino, Leases::ATTRIBUTES), |memory| memory.target(ino))
     }
 
     /// An extended attribute, or ENODATA.
@@ -404,14 +406,17 @@ impl NodeCache {
         ino: InodeNo,
         name: &XattrName,
     ) -> Option<Result<Bytes, Errno>> {
+        if name.as_bytes().starts_with(b"user.") && !self.permits(now, uid, ino, Permission::Read) {
+            return None;
+        }
         let value = |memory: &mut Memory| memory.xattr(ino, name);
-        let value = self.known(now, uid, (ino, Leases::ATTRIBUTES), value)?;
+        let value = self.known(now, (ino, Leases::ATTRIBUTES), value)?;
         Some(value.ok_or(Errno::NoData))
     }
 
     /// The names of the extended attributes, each ended by a NUL.
-    pub fn xattr_names(&self, now: Duration, uid: u32, ino: InodeNo) -> Option<Bytes> {
-        self.known(now, uid, (ino, Leases::ATTRIBUTES), |memory| memory.xattr_names(ino))
+    pub fn xattr_names(&self, now: Duration, ino: InodeNo) -> Option<Bytes> {
+        self.known(now, (ino, Leases::ATTRIBUTES), |memory| memory.xattr_names(ino))
     }
 
     /// The file behind a name with its attributes, or ENOENT.
@@ -427,7 +432,7 @@ impl NodeCache {
             Name::Unknown => return None,
             Name::File(file, ino) => (file, ino),
         };
-        let attr = self.attr(now, uid, ino)?;
+        let attr = self.attr(now, ino)?;
         Some(Ok(Entry { file, attr }))
     }
 
@@ -450,30 +455,22 @@ impl NodeCache {
     ) -> Option<(Attr, Proven)> {
         let leases = Leases::ATTRIBUTES | Leases::HANDLE;
         let look = |memory: &mut Memory| Some((memory.attr(ino)?, memory.proof(ino, uid, runs)?));
-        self.known(now, uid, (ino, leases), look)
+        self.known(now, (ino, leases), look)
     }
 
     /// So many bytes of a file from `offset` on, or up to its end.
-    pub fn data(
-        &self,
-        now: Duration,
-        uid: u32,
-        ino: InodeNo,
-        offset: u64,
-        size: usize,
-    ) -> Option<Bytes> {
-        self.known(now, uid, (ino, Leases::HANDLE), |memory| memory.read(ino, offset, size))
+    pub fn data(&self, now: Duration, ino: InodeNo, offset: u64, size: usize) -> Option<Bytes> {
+        self.known(now, (ino, Leases::HANDLE), |memory| memory.read(ino, offset, size))
     }
 
     /// What is to be fetched for a reading, if the file may be read from memory.
     pub(in crate::fs) fn plan(
         &self,
         now: Duration,
-        uid: u32,
         ino: InodeNo,
         (offset, size): (u64, usize),
     ) -> Option<Plan> {
-        self.known(now, uid, (ino, Leases::HANDLE), |memory| memory.plan(ino, offset, size))
+        self.known(now, (ino, Leases::HANDLE), |memory| memory.plan(ino, offset, size))
     }
 
     /// To be taken before a file is read that is remembered, if what comes is to be remembered, too: it is,
@@ -494,14 +491,20 @@ impl NodeCache {
         directory: Reached<'_>,
     ) -> Option<Arc<Vec<DirEntry>>> {
         let Reached { home, file } = directory;
-        self.known(now, uid, (home, Leases::DIRECTORY), |memory| {
+        if !self.permits(now, uid, home, Permission::Read) {
+            return None;
+        }
+        self.known(now, (home, Leases::DIRECTORY), |memory| {
             if memory.is_reached(home, file) { memory.listing(home) } else { None }
         })
     }
 
     fn name(&self, now: Duration, uid: u32, parent: Reached<'_>, name: &FileName) -> Option<Name> {
         let Reached { home, file } = parent;
-        self.known(now, uid, (home, Leases::DIRECTORY), |memory| {
+        if !self.permits(now, uid, home, Permission::Search) {
+            return None;
+        }
+        self.known(now, (home, Leases::DIRECTORY), |memory| {
             if memory.is_reached(home, file) { memory.name(home, name) } else { None }
         })
     }
@@ -509,7 +512,6 @@ impl NodeCache {
     fn known<T>(
         &self,
         now: Duration,
-        uid: u32,
         (ino, leases): Touch,
         look: impl FnOnce(&mut Memory) -> Option<T>,
     ) -> Option<T> {
@@ -517,8 +519,7 @@ impl NodeCache {
             return None;
         }
         let mut inner = self.inner.lock();
-        // Where this node's root is not root, others were told more than it may know.
-        if (uid == 0 && !inner.trusts_root) || !inner.holder.holds(now, ino, leases) {
+        if !inner.holder.holds(now, ino, leases) {
             return None;
         }
         let found = look(&mut inner.memory)?;

@@ -13,7 +13,7 @@ use mfs::types::{
 use mfs::wire::features;
 
 use super::super::pages::{PageCache, Pages};
-use super::{Changing, Collecting, NodeCache, Reached};
+use super::{Changing, Collecting, NamedAt, NodeCache, Reached};
 
 const BOTH: Leases = Leases::ATTRIBUTES.union(Leases::DIRECTORY);
 const NOW: Duration = Duration::from_secs(100);
@@ -146,8 +146,8 @@ fn attributes_of_a_listing_are_known_but_those_that_were_not_granted() {
     let listing = Listing { entries: vec![listed(10, false), listed(11, true)], end: true };
     let (stamp, mut collecting) = (node.stamp(), Some(Collecting::default()));
     node.note_listing(NOW, stamp, at(1), &listing, BOTH, &mut collecting);
-    assert!(node.attr(NOW, 0, ino(10)).is_some());
-    assert!(node.attr(NOW, 0, ino(11)).is_none());
+    assert!(node.attr(NOW, ino(10)).is_some());
+    assert!(node.attr(NOW, ino(11)).is_none());
     assert_eq!(node.listing(NOW, 0, at(1)).map(|listing| listing.len()), Some(2));
 }
 
@@ -171,11 +171,11 @@ fn an_answer_without_a_lease_or_from_before_a_recall_is_not_remembered() {
     let node = node(true);
     let stamp = node.stamp();
     node.note_attr(NOW, stamp, &answer(Ok(entry(2, 7).attr), Leases::empty()));
-    assert_eq!(node.attr(NOW, USER, ino(2)), None);
+    assert_eq!(node.attr(NOW, ino(2)), None);
     let stamp = node.stamp();
     node.recall(NOW, &[(ino(2), BOTH)]);
     node.note_attr(NOW, stamp, &answer(Ok(entry(2, 7).attr), BOTH));
-    assert_eq!(node.attr(NOW, USER, ino(2)), None);
+    assert_eq!(node.attr(NOW, ino(2)), None);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn own_changes_are_not_seen_half_done_and_correct_the_names() {
     let change = Changing::begin_name(node.clone(), at(1), &name("a"));
     change.end_removed(NOW, ino(1), &name("a"), &answer(Ok(()), BOTH));
     assert_eq!(found(&node, "a"), Some(Err(Errno::NoEnt)));
-    assert_eq!(node.attr(NOW, USER, ino(10)), None, "it may have other names, and is another now");
+    assert_eq!(node.attr(NOW, ino(10)), None, "it may have other names, and is another now");
     let change = Changing::begin_name(node.clone(), at(1), &name("b"));
     change.end_removed(NOW, ino(1), &name("b"), &answer(Err(Errno::Perm), Leases::empty()));
     assert!(matches!(node.file_of(ino(1), &name("b")), Some((_, number)) if number == ino(11)));
@@ -330,13 +330,13 @@ fn a_change_of_which_nothing_is_heard_keeps_its_file_out_until_the_session_is_ov
     look_up(&node, "a", Ok(entry(2, 7)));
     drop(Changing::begin(node.clone(), &[(ino(2), Leases::ATTRIBUTES)]));
     look_up(&node, "a", Ok(entry(2, 8)));
-    assert_eq!(node.attr(NOW, USER, ino(2)), None);
+    assert_eq!(node.attr(NOW, ino(2)), None);
     begin(&node, true, true);
     look_up(&node, "a", Ok(entry(2, 8)));
-    assert_eq!(node.attr(NOW, USER, ino(2)), None, "the same session may still carry it out");
+    assert_eq!(node.attr(NOW, ino(2)), None, "the same session may still carry it out");
     begin(&node, true, false);
     look_up(&node, "a", Ok(entry(2, 8)));
-    assert_eq!(node.attr(NOW, USER, ino(2)).map(|attr| attr.size), Some(8));
+    assert_eq!(node.attr(NOW, ino(2)).map(|attr| attr.size), Some(8));
 }
 
 #[test]
@@ -344,12 +344,12 @@ fn attributes_after_an_own_change_are_those_of_its_answer() {
     let node = node(true);
     look_up(&node, "a", Ok(entry(2, 7)));
     let change = Changing::begin(node.clone(), &[(ino(2), Leases::ATTRIBUTES)]);
-    assert_eq!(node.attr(NOW, USER, ino(2)), None);
+    assert_eq!(node.attr(NOW, ino(2)), None);
     change.end_attr(NOW, &answer(Ok(entry(2, 9).attr), BOTH));
-    assert_eq!(node.attr(NOW, USER, ino(2)).map(|attr| attr.size), Some(9));
+    assert_eq!(node.attr(NOW, ino(2)).map(|attr| attr.size), Some(9));
     let change = Changing::begin(node.clone(), &[(ino(2), Leases::ATTRIBUTES)]);
     change.end_attr(NOW, &answer(Ok(entry(2, 10).attr), Leases::empty()));
-    assert_eq!(node.attr(NOW, USER, ino(2)), None);
+    assert_eq!(node.attr(NOW, ino(2)), None);
 }
 
 #[test]
@@ -377,11 +377,11 @@ fn the_oldest_is_evicted_and_what_is_used_stays() {
         let stamp = node.stamp();
         node.note_attr(NOW, stamp, &answer(Ok(entry(number, 0).attr), BOTH));
     }
-    assert!(node.attr(NOW, USER, ino(2)).is_some());
+    assert!(node.attr(NOW, ino(2)).is_some());
     let full = node.bytes.load(std::sync::atomic::Ordering::Relaxed);
     assert!(node.evict());
-    assert!(node.attr(NOW, USER, ino(2)).is_some());
-    assert_eq!(node.attr(NOW, USER, ino(3)), None);
+    assert!(node.attr(NOW, ino(2)).is_some());
+    assert_eq!(node.attr(NOW, ino(3)), None);
     assert!(node.bytes.load(std::sync::atomic::Ordering::Relaxed) < full);
     while node.evict() {}
     assert_eq!(node.bytes.load(std::sync::atomic::Ordering::Relaxed), 0);
@@ -454,9 +454,18 @@ fn what_the_kernel_believes_it_asks_for_again_before_it_is_changed_or_given_back
 }
 
 #[test]
-fn root_that_is_not_trusted_lends_the_kernel_nothing() {
-    let node = node(false);
-    look_up(&node, "a", Ok(entry(2, 7)));
-    assert!(node.attr(NOW, USER, ino(2)).is_some());
-    assert_eq!(node.lend(NOW, ino(2), ino(2)), None, "it would believe it for root, too");
+fn root_that_is_not_trusted_finds_what_anybody_may() {
+    for (mode, plain, is_found) in
+        [(0o711, true, true), (0o750, true, false), (0o705, true, false), (0o755, false, false)]
+    {
+        let node = node(false);
+        node.note_changed(NOW, node.stamp(), &Attr { mode, plain, ..entry(1, 0).attr });
+        look_up(&node, "a", Ok(entry(2, 7)));
+        assert_eq!(found(&node, "a"), Some(Ok(7)));
+        assert!(node.lend(NOW, ino(2), ino(2)).is_some(), "attributes need no permission");
+        assert_eq!(node.entry(NOW, 0, at(1), &name("a")).is_some(), is_found, "{mode:o}");
+        let named = NamedAt { parent: ino(1), home: ino(1), name: name("a") };
+        assert_eq!(!node.let_find(NOW, ino(2), named).is_zero(), is_found, "{mode:o}");
+        assert_eq!(!node.follow(NOW, ino(1), ino(2)).is_zero(), is_found, "{mode:o}");
+    }
 }
