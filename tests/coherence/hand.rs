@@ -16,6 +16,8 @@ use super::sys;
 pub(super) enum Call {
     /// A system call.
     System { number: i64, words: Vec<Word> },
+    /// pread(2); only what was read comes back, which is mostly a few bytes of a mebibyte.
+    Read { fd: i64, length: usize, at: usize },
     /// Loads from a mapping.
     Load { at: u64, length: u64 },
     /// Stores into a mapping.
@@ -66,7 +68,7 @@ impl<'de> Deserialize<'de> for Blob {
 /// Does what is told by standard input until that ends.
 pub(super) fn serve() -> std::io::Result<()> {
     let mut input = std::io::stdin().lock();
-    let mut length = [0; 4];
+    let (mut length, mut room) = ([0; 4], Vec::new());
     loop {
         if input.read_exact(&mut length).is_err() {
             return Ok(());
@@ -74,7 +76,7 @@ pub(super) fn serve() -> std::io::Result<()> {
         let mut frame = vec![0; u32::from_le_bytes(length) as usize];
         input.read_exact(&mut frame)?;
         let call = postcard::from_bytes(&frame).map_err(std::io::Error::other)?;
-        let frame = frame_of(&perform(call)?)?;
+        let frame = frame_of(&perform(call, &mut room)?)?;
         // Straight to the descriptor: a stream of the library would hold back what has no line's end.
         let mut rest = frame.as_slice();
         while !rest.is_empty() {
@@ -92,9 +94,21 @@ pub(super) fn frame_of<T: Serialize>(message: &T) -> std::io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-fn perform(call: Call) -> std::io::Result<Answer> {
+fn perform(call: Call, room: &mut Vec<u8>) -> std::io::Result<Answer> {
     Ok(match call {
         Call::System { number, words } => system(number, words),
+        Call::Read { fd, length, at } => {
+            room.resize(length.max(room.len()), 0);
+            let result = sys::system(
+                libc::SYS_pread64,
+                [fd as usize, room.as_mut_ptr() as usize, length, at, 0, 0],
+            );
+            let read = &mut room[..result.unwrap_or(0) as usize];
+            let bytes = vec![Blob(read.to_vec())];
+            // The next reading must not seem to have brought the same.
+            read.fill(0);
+            Answer { result, bytes }
+        }
         Call::Load { at, length } => {
             Answer { result: Ok(0), bytes: vec![Blob(sys::load(at as usize, length as usize))] }
         }

@@ -2,8 +2,10 @@
 //! between two remote mounts, between a remote and the home node's own mounts, and between a remote mount
 //! and local processes of the home node.
 //!
-//! `COHERENCE_ROUNDS` says how often each case is played (1); the two change parts from round to round, and
-//! every second case begins with them changed. A case fails if one round of it fails.
+//! `COHERENCE_ROUNDS` says how often each case is played between mounts (3), and `COHERENCE_FIRST` with which round
+//! it begins (0): chance goes by that number. The other pairs, and the cases that count messages, are played once in
+//! twenty rounds. The two change parts from round to round, and every second case begins with them changed. A case fails
+//! if one round of it fails.
 
 // Cases are functions of this suite's own harness, which clippy does not know for tests.
 #![allow(clippy::unwrap_used)]
@@ -40,7 +42,7 @@ use libtest_mimic::{Failed, Trial};
 use mfs::clock;
 
 use outcome::Expected;
-use stage::{Case, Stage};
+use stage::{Case, Pair, Stage};
 
 /// All cases, by what they are about.
 const ALL: &[(&str, &[Case])] = &[
@@ -63,13 +65,15 @@ const ALL: &[(&str, &[Case])] = &[
     ("turns", turns::CASES),
 ];
 
+/// In how many rounds between mounts all else is played once.
+const SELDOM: u32 = 20;
+
 fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("--hand") {
         return hand::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let arguments = mfs_tests::arguments();
-    let rounds = std::env::var("COHERENCE_ROUNDS")
-        .map_or(1, |rounds| rounds.parse::<u32>().expect("COHERENCE_ROUNDS is a number of rounds"));
+    let (before, rounds) = (number("COHERENCE_FIRST", 0), number("COHERENCE_ROUNDS", 3));
     outcome::keep_panics();
     let stage = Arc::new(Stage::default());
     let expected = Arc::new(Expected::read());
@@ -79,7 +83,10 @@ fn main() -> ExitCode {
         let plays_alone = *about == "messages";
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {
-                let first = u32::from((row + column) % 2 == 1);
+                let is_main = matches!(pair, Pair::Remotes | Pair::Direct | Pair::Served);
+                let every = if is_main && !plays_alone { 1 } else { SELDOM };
+                let first = before / every + u32::from((row + column) % 2 == 1);
+                let rounds = rounds.div_ceil(every);
                 let name = format!("{about}::{}@{}", case.name, pair.word());
                 names.push(name.clone());
                 let (stage, expected) = (Arc::clone(&stage), Arc::clone(&expected));
@@ -108,6 +115,13 @@ fn main() -> ExitCode {
     // Taking the laboratory down may find that something was left behind; that is a failure, too.
     drop(stage);
     conclusion.exit_code()
+}
+
+/// What the environment says of rounds.
+fn number(name: &str, usual: u32) -> u32 {
+    std::env::var(name).map_or(usual, |text| {
+        text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number of rounds"))
+    })
 }
 
 /// All of them, the few at equal distances: threads that play one of those wait for each other.

@@ -1,8 +1,9 @@
 //! Calls about what is in files: open, read, write, sizes, copies.
 
 use libc::{O_APPEND, O_CLOEXEC, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
+use rustix::io::Errno;
 
-use super::super::hand::{Blob, Word};
+use super::super::hand::{Blob, Call, Word};
 use super::{Actor, Result};
 
 /// A descriptor of a hand. Not closed by being dropped; a hand that rests closes all.
@@ -65,16 +66,9 @@ impl Actor {
 
     /// pread(2): what one call gives.
     pub(crate) fn pread(&self, fd: Fd, length: usize, at: usize) -> Result<Vec<u8>> {
-        let words = vec![
-            Word::Number(fd.0),
-            Word::Room(length as u64),
-            Word::Number(length as i64),
-            Word::Number(at as i64),
-        ];
-        let (result, mut bytes) = self.system(libc::SYS_pread64, words);
-        let mut bytes = bytes.remove(0);
-        bytes.truncate(usize::try_from(result?).expect("a length"));
-        Ok(bytes)
+        let mut answer = self.tell(&Call::Read { fd: fd.0, length, at });
+        answer.result.map_err(Errno::from_raw_os_error)?;
+        Ok(answer.bytes.remove(0).0)
     }
 
     /// pwrite(2) of all the bytes.
