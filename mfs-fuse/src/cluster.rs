@@ -263,7 +263,7 @@ async fn open_directly(
         path: settings.path.clone(),
         read_only: settings.read_only,
         squash: Squash::UntrustedRoot,
-        mfs_only: false, // that concerns who is served
+        local: mfs::config::Local::Any, // that concerns who is served
         hidden_dirs: vec![settings.state_dir.clone()],
         hidden_paths: settings.hidden.clone(),
     };

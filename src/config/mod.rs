@@ -9,4 +9,4 @@ mod checked;
 pub mod paths;
 mod raw;
 
-pub use checked::{Config, ConfigError, ExportConfig, PeerConfig, Squash, Transport};
+pub use checked::{Config, ConfigError, ExportConfig, Local, PeerConfig, Squash, Transport};

@@ -45,7 +45,7 @@ pub(super) struct Export {
     pub(super) read_only: Option<bool>,
     /// `root`, `all` or `none`.
     pub(super) squash: Option<Spanned<String>>,
-    /// `any` or `mfs-only`.
+    /// `any`, `strict` or `mfs-only`.
     pub(super) local: Option<Spanned<String>>,
     /// What peers do not see.
     pub(super) hidden: Option<Vec<Spanned<String>>>,

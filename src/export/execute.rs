@@ -13,8 +13,8 @@ use super::open_file::OpenFile;
 use super::tenant::Tenant;
 use super::{Export, read_only};
 use crate::sync::Mutex;
-use crate::types::op::{Call, Create, Open, Opened, Operation, Outcome};
-use crate::types::{Caller, Errno, OpenId};
+use crate::types::op::{self, Call, Create, Open, Opened, Operation, Outcome};
+use crate::types::{Caller, Errno, OpenFlags, OpenId};
 
 /// What is open in one session. Its owner decides what an unknown id means to the other side; here it
 /// is EBADF.
@@ -94,11 +94,19 @@ impl Export {
     pub fn execute(
         &self,
         caller: &Caller,
-        operation: Operation,
+        mut operation: Operation,
         opens: &dyn Opens,
     ) -> Result<Outcome, Errno> {
         if self.read_only {
             read_only::admit(&operation)?;
+        }
+        if let Operation::Open(op::Open { access, flags, .. })
+        | Operation::Create(op::Create { access, flags, .. }) = &mut operation
+            && access.writes()
+            && self.is_strict()
+        {
+            // A delegation of this process is waited for: the caller has nothing to do with it.
+            *flags -= OpenFlags::NONBLOCK;
         }
         let find = |open| opens.find(open).ok_or(Errno::BadF);
         Ok(match operation {

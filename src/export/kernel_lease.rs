@@ -6,20 +6,16 @@
 //! nothing. (fs/locks.c, `__break_lease`.) With F_WRLCK nobody else has the file open at all, and who wants to read it
 //! waits, too.
 //!
-//! The kernel tells one thread of this process, by a real-time signal that only this thread holds back; if too
-//! many are pending, by SIGIO, and then all leases are looked at.
-//!
 //! Lock order: `KernelLeases::setting`, which is held while the kernel is asked, before `KernelLeases::files`.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use std::{fmt, io, thread};
+use std::{fmt, io};
 
+use super::breaks::Breaks;
 use super::fd_budget::{FdBudget, FdSlot};
 use super::local_use::LocalUse;
 use super::open_file::{Body, OpenFile};
@@ -37,7 +33,7 @@ pub type OnWriters = Box<dyn Fn(&[InodeNo]) + Send>;
 pub(super) struct KernelLeases {
     /// Each keeps a descriptor open.
     budget: FdBudget,
-    told: OnceLock<Told>,
+    told: OnceLock<Breaks>,
     /// Held from asking the kernel until it is known: who looks takes a lease and gives it back.
     setting: Mutex<()>,
     files: Arc<Mutex<HashMap<RawFd, Leased>>>,
@@ -49,13 +45,6 @@ struct Leased {
     ino: InodeNo,
     /// Nobody else has it open at all.
     alone: bool,
-}
-
-/// The thread.
-#[derive(Debug)]
-struct Told {
-    thread: libc::pid_t,
-    stop: Arc<AtomicBool>,
 }
 
 /// A lease of the kernel's own. Given back when it is dropped.
@@ -74,11 +63,6 @@ const BREAK_TIME: &str = "/proc/sys/fs/lease-break-time";
 /// Whether it waits as long as that.
 fn is_enough(waits: &str, longest: Duration) -> bool {
     waits.trim().parse().is_ok_and(|seconds: u64| seconds == 0 || seconds >= longest.as_secs())
-}
-
-/// The signal by which the kernel tells. One that nothing else uses; the C library has the first few.
-fn signal() -> libc::c_int {
-    libc::SIGRTMIN() + 7
 }
 
 // === impl Export ===
@@ -155,8 +139,7 @@ impl Export {
             Entry::Occupied(_) => return None,
             Entry::Vacant(place) => drop(place.insert(leased)),
         }
-        let set = sys::tell_by(fd.as_fd(), signal(), Some(told.thread))
-            .and_then(|()| sys::set_lease(fd.as_fd(), kind));
+        let set = told.listen(fd.as_fd()).and_then(|()| sys::set_lease(fd.as_fd(), kind));
         if !matches!(set, Ok(true)) {
             leases.files.lock().remove(&fd.as_raw_fd());
             return None;
@@ -186,40 +169,24 @@ impl KernelLeases {
         local_use::of(own, is_leased)
     }
 
-    fn start(&self, wake: OnWriters) -> io::Result<Told> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let (files, stopped) = (Arc::clone(&self.files), Arc::clone(&stop));
-        let (sender, receiver) = mpsc::channel();
-        thread::Builder::new().name("mfs-writers".to_owned()).spawn(move || {
-            let signals = [signal(), libc::SIGIO];
-            let held_back = sys::hold_back(&signals);
-            let thread = rustix::thread::gettid().as_raw_nonzero().get();
-            let failed = held_back.is_err();
-            // Who waits for it has started this thread.
-            let _ = sender.send(held_back.map(|()| thread));
-            while !failed && !stopped.load(Ordering::Acquire) {
-                let Some(fd) = sys::wait_for_signal(&signals) else { continue };
-                let known = files.lock();
-                let awaited: Vec<InodeNo> = match fd {
-                    Some(fd) => known.get(&fd).map(|leased| leased.ino).into_iter().collect(),
-                    None => known.values().map(|leased| leased.ino).collect(),
-                };
-                drop(known);
-                if !awaited.is_empty() {
-                    wake(&awaited);
-                }
-            }
-        })?;
-        let gone = |_| io::Error::other("its thread has ended");
-        Ok(Told { thread: receiver.recv().map_err(gone)??, stop })
+    /// Half of its descriptors, if the kernel lets others wait for long enough.
+    pub(super) fn spare(&self) -> Option<FdBudget> {
+        self.told.get().map(|_| self.budget.part(self.budget.limit() / 2))
     }
-}
 
-impl Drop for KernelLeases {
-    fn drop(&mut self) {
-        if let Some(told) = self.told.get() {
-            told.stop.store(true, Ordering::Release);
-        }
+    fn start(&self, wake: OnWriters) -> io::Result<Breaks> {
+        let files = Arc::clone(&self.files);
+        Breaks::start("mfs-writers", move |fd| {
+            let known = files.lock();
+            let awaited: Vec<InodeNo> = match fd {
+                Some(fd) => known.get(&fd).map(|leased| leased.ino).into_iter().collect(),
+                None => known.values().map(|leased| leased.ino).collect(),
+            };
+            drop(known);
+            if !awaited.is_empty() {
+                wake(&awaited);
+            }
+        })
     }
 }
 

@@ -15,11 +15,12 @@
 
 use std::os::fd::AsFd;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 
+use crate::config::Local;
 use crate::types::op::{Entry, MAX_IO};
 use crate::types::{Caller, Capabilities, Errno, ExportId, FileId, NodeId};
 
@@ -29,6 +30,8 @@ mod anchor;
 mod apart;
 mod attr;
 mod awaited;
+mod breaks;
+mod delegation;
 mod execute;
 mod fd_budget;
 mod file_id;
@@ -64,6 +67,7 @@ mod xattr;
 
 pub use abilities::Abilities;
 pub use anchor::Anchor;
+pub use delegation::{Delegation, OnDelegations};
 pub use execute::{OpenMap, Opens};
 pub use fd_budget::{FdBudget, FdSlot};
 pub use held::LockRecord;
@@ -100,8 +104,8 @@ pub struct ExportSettings {
     pub read_only: bool,
     /// Whose identity is not taken as it is.
     pub squash: Squash,
-    /// Local processes use it through mounts of mfs alone, and see nothing that these do not.
-    pub mfs_only: bool,
+    /// What holds for local processes that use it beside mounts of mfs.
+    pub local: Local,
     /// Directories hidden with all that is in them, however it is reached: the state directory. Each
     /// must exist.
     pub hidden_dirs: Vec<PathBuf>,
@@ -173,7 +177,7 @@ pub struct Export {
     tree: Arc<Tree>,
     read_only: bool,
     squash: Squash,
-    mfs_only: bool,
+    local: Local,
 }
 
 // === impl Export ===
@@ -230,6 +234,7 @@ impl Export {
             anchored: OpenIndex::default(),
             inherited: Inherited::default(),
             kernel_leases: KernelLeases::new(budget.beside()),
+            delegations: OnceLock::new(),
             awaited: Awaited::new(&budget),
             programs: Arc::default(),
             watch: Watch::default(),
@@ -239,14 +244,14 @@ impl Export {
             abilities,
             root,
         };
-        let ExportSettings { read_only, squash, mfs_only, .. } = *settings;
-        Ok(Self { tree: Arc::new(tree), read_only, squash, mfs_only })
+        let ExportSettings { read_only, squash, local, .. } = *settings;
+        Ok(Self { tree: Arc::new(tree), read_only, squash, local })
     }
 
     /// Whether local processes use the tree through mounts of mfs alone, and what a client's own kernel lets its users do
     /// they may do here: then they may be answered before it is done.
     pub fn may_be_told_later(&self) -> bool {
-        self.mfs_only && !self.read_only && self.squash != Squash::All
+        self.local == Local::MfsOnly && !self.read_only && self.squash != Squash::All
     }
 
     /// The root of the tree.
@@ -319,7 +324,7 @@ impl ExportSettings {
             path: path.into(),
             read_only: false,
             squash: Squash::default(),
-            mfs_only: false,
+            local: Local::Any,
             hidden_dirs: Vec::new(),
             hidden_paths: Vec::new(),
         }

@@ -255,6 +255,38 @@ pub(super) fn set_lease(fd: BorrowedFd<'_>, lease: FileLease) -> io::Result<bool
     }
 }
 
+/// fcntl(2), Linux 6.19 (include/uapi/linux/fcntl.h).
+const F_GETDELEG: c_int = 1039;
+const F_SETDELEG: c_int = 1040;
+
+/// `struct delegation`, which both take.
+#[repr(C)]
+#[derive(Default)]
+struct Delegation {
+    flags: u32,
+    kind: u16,
+    padding: u16,
+}
+
+/// Whether this kernel has delegations; its version does not tell.
+pub(super) fn has_delegations() -> bool {
+    let Ok(root) = std::fs::File::open("/") else { return false };
+    let mut delegation = Delegation::default();
+    // SAFETY: this command reads and writes a struct delegation, which outlives the call.
+    unsafe { libc::fcntl(root.as_raw_fd(), F_GETDELEG, &raw mut delegation) >= 0 }
+}
+
+/// Takes a delegation for reading, or gives it back.
+///
+/// # Errors
+/// Those of fcntl(2): EAGAIN if somebody changes the file, EINVAL if its file system has none.
+pub(super) fn set_delegation(fd: BorrowedFd<'_>, is_held: bool) -> io::Result<()> {
+    let kind = if is_held { libc::F_RDLCK } else { libc::F_UNLCK };
+    let delegation = Delegation { kind: kind as u16, ..Delegation::default() };
+    // SAFETY: this command reads a struct delegation, which outlives the call.
+    check(unsafe { libc::fcntl(fd.as_raw_fd(), F_SETDELEG, &raw const delegation) }.into())
+}
+
 /// Names the signal that tells of somebody who waits for a lease on the file: this process gets it, or that
 /// thread of it alone. Without, it would be SIGIO, which ends a process that does not expect it.
 ///

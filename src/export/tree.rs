@@ -7,13 +7,14 @@
 use std::cell::OnceCell;
 use std::ffi::CString;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags, ResolveFlags, Statx};
 
 use super::abilities::Abilities;
 use super::awaited::Awaited;
+use super::delegation::Delegations;
 use super::fd_budget::FdBudget;
 use super::file_id::{FileRef, Seal};
 use super::hidden::{Hidden, Reached, inode_key};
@@ -46,6 +47,7 @@ pub(super) struct Tree {
     pub(super) anchored: OpenIndex,
     pub(super) inherited: Inherited,
     pub(super) kernel_leases: KernelLeases,
+    pub(super) delegations: OnceLock<Delegations>,
     pub(super) awaited: Awaited,
     pub(super) programs: Arc<Programs>,
     pub(super) watch: Watch,

@@ -144,6 +144,9 @@ metrics! {
     /// Files of this node of which writes by local processes are noticed.
     SERVER_FILES_WATCHED: Gauge = "mfs_server_files_watched",
         Gauge, Count, Experimental, Daemon;
+    /// Files and directories that no local process changes before mounts have forgotten them (F_SETDELEG).
+    SERVER_DELEGATIONS: Gauge = "mfs_server_delegations",
+        Gauge, Count, Experimental, Daemon;
     /// Files that no local process opens for writing unnoticed, since mounts open and read them without a message.
     SERVER_FILES_GUARDED: Gauge = "mfs_server_files_guarded",
         Gauge, Count, Experimental, Daemon;

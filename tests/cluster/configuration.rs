@@ -4,13 +4,6 @@ use std::time::Duration;
 
 use mfs_tests::{Node, Setup, eventually};
 
-/// Starts the node's mfsd anew with this configuration; mounts hear of it a moment later.
-fn configure(node: Node<'_>, text: &str) {
-    node.run(&format!("mkdir -p /etc/mfs && echo '{text}' >/etc/mfs/mfsd.toml"));
-    node.kill_daemon();
-    node.start();
-}
-
 /// Waits until a line succeeds in a node and prints this.
 fn prints(node: Node<'_>, line: &str, expected: &str) {
     eventually(&format!("{}: {line}: {expected}", node.name()), Duration::from_secs(60), || {
@@ -35,27 +28,27 @@ fn an_export_is_as_it_is_configured() {
     n1.run("cd /data && echo text >key && chmod 600 key");
     let export = |more: &str| format!("[export]\npath = \"/data\"\n{more}\n");
 
-    configure(n1, &export("hidden = [\"/data/secret\"]"));
+    n1.configure(&export("hidden = [\"/data/secret\"]"));
     for node in [n1, n2] {
         prints(node, "ls /mfs/n1 && cat /mfs/n1/key", "key\nopen\ntext");
         refuses(node, "cat /mfs/n1/secret/s", "No such file");
     }
-    configure(n1, &export("read_only = true"));
+    n1.configure(&export("read_only = true"));
     for node in [n1, n2] {
         refuses(node, "touch /mfs/n1/open/f", "Read-only file system");
         prints(node, "cat /mfs/n1/secret/s", "text");
     }
     // The laboratory's cluster trusts the root of every node.
-    configure(n1, &format!("trust_root = false\n{}[peer.n3]\ntrust_root = true", export("")));
+    n1.configure(&format!("trust_root = false\n{}[peer.n3]\ntrust_root = true", export("")));
     refuses(n2, "cat /mfs/n1/key", "Permission denied");
     let whose = "f=/mfs/n1/open/$(hostname)-$$ && echo >$f && stat -c %u $f";
     prints(n2, whose, "65534");
     prints(n3, &format!("cat /mfs/n1/key && {whose}"), "text\n0");
-    configure(n1, &export("squash = \"all\""));
+    n1.configure(&export("squash = \"all\""));
     refuses(n3, "cat /mfs/n1/key", "Permission denied");
     let somebody = "setpriv --reuid=4242 --regid=4242 --clear-groups";
     prints(n3, &format!("{somebody} sh -c '{whose}'"), "65534");
-    configure(n1, &format!("trust_root = false\n{}", export("squash = \"none\"")));
+    n1.configure(&format!("trust_root = false\n{}", export("squash = \"none\"")));
     prints(n2, &format!("cat /mfs/n1/key && {whose}"), "text\n0");
 }
 
@@ -65,7 +58,7 @@ fn names_in_the_root_of_an_export_lead_where_they_do_at_home() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
     n1.run("mkdir -p /data/dev /data/sys && echo old >/data/dev/f");
-    configure(n1, "[export]\npath = \"/data\"\n");
+    n1.configure("[export]\npath = \"/data\"\n");
     for node in cluster.nodes() {
         prints(node, "cat /mfs/n1/dev/f && ls /mfs/n1/sys", "old");
     }

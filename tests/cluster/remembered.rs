@@ -194,3 +194,70 @@ fn what_processes_of_its_home_read_too_is_kept_by_all_who_map_it() {
         holder.wait().expect("it was started");
     }
 }
+
+/// So a cluster is unless it was founded with `--trust-root`.
+#[test]
+fn where_root_is_nobody_as_much_is_remembered_and_root_gains_nothing() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.configure("trust_root = false");
+    n2.run(
+        "mkdir -p /srv/d/open /srv/d/own /srv/d/acl /srv/d/roots && cd /srv/d
+         for file in open/f open/own own/f acl/f roots/f; do echo text >$file; done
+         setfattr -n user.a -v 1 open/own && setfacl -m u:65534:0 acl
+         chown 1000 own open/own && chmod 700 own open/own roots",
+    );
+    let (directory, user) = ("/mfs/n2/srv/d", "setpriv --reuid 1000 --regid 1000 --clear-groups");
+    for line in ["stat open/f", "ls -l open", "cat open/f", &format!("{user} cat own/f")] {
+        assert_eq!(requests_of(n1, directory, &format!("{line}; {line}"), line), 0, "{line}");
+    }
+    let asked = || n1.mount_figures()["mfs_mount_requests_total"].as_u64().expect("a count");
+    let before = asked();
+    n1.run(&format!("{user} stat $(yes {directory}/open/f | head -n 1000)"));
+    let asked = asked() - before;
+    assert!(asked < 500, "the kernel has asked {asked} times for 1,000 looks at one file");
+    for line in [
+        "stat own/f",
+        "ls own",
+        "cat own/f",
+        "cat open/own",
+        "stat acl/f",
+        "getfattr -n user.a open/own",
+    ] {
+        n1.run(&format!("cd {directory} && {user} {line} && {user} {line}"));
+        let refused = n1.refused(&format!("cd {directory} && {line}"));
+        assert!(refused.contains("Permission denied"), "{line}: {refused}");
+    }
+    assert!(n1.refused(&format!("exec <{directory}/roots")).contains("Permission denied"));
+}
+
+/// Whether the kernel knows F_GETDELEG.
+const DELEGATES: &str =
+    "python3 -c 'import fcntl, os; fcntl.fcntl(os.open(\"/\", 0), 1039, bytes(8))'";
+
+/// `scripts/other-kernel` shows the half that this machine's kernel does not.
+#[test]
+fn a_strict_home_lets_remember_only_what_local_processes_wait_for() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.configure("[export]\nlocal = \"strict\"");
+    let delegates = n2.try_run(DELEGATES).status.success();
+    println!("the kernel has delegations: {delegates}");
+    for (number, change) in ["chmod 600 d/f", "mkdir d/new", "mv d moved"].iter().enumerate() {
+        let directory = format!("/data/{number}");
+        n2.run(&format!("mkdir -p {directory}/d && echo text >{directory}/d/f"));
+        let line = "ls -l d; cat d/f";
+        let sent =
+            requests_of(n1, &format!("/mfs/n2{directory}"), &format!("{line}; {line}"), line);
+        assert_eq!(sent == 0, delegates, "{sent} requests");
+        n1.stop();
+        let changed = n2.try_run(&format!("cd {directory} && timeout 2 {change}"));
+        n1.start();
+        assert_eq!(changed.status.code(), Some(if delegates { 124 } else { 0 }), "{change}");
+    }
+    // These open with O_NONBLOCK.
+    for node in [n1, n2] {
+        node.run("cd /mfs/n2/data/0/d && stat f && truncate -s 1 f && stat f && touch f");
+    }
+    n1.run("ls -lR /mfs/n2/data && rm -r /mfs/n2/data/[012]");
+}

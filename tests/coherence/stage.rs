@@ -43,6 +43,8 @@ pub(super) enum Pair {
     Served,
     /// Another node's mount, and processes of n3 beside all mounts.
     Local,
+    /// As `Local`, where names and attributes are seen at once (`local = "strict"`).
+    Strict,
     /// As `Remotes`, where nobody uses the tree but through mounts (`local = "mfs-only"`).
     LaterRemotes,
     /// As `Direct`, there.
@@ -56,6 +58,7 @@ pub(super) struct Stage {
     /// Of its own for the cases that play alone, so that the others need not wait for them.
     alone: OnceLock<Set>,
     mfs_only: OnceLock<Set>,
+    strict: OnceLock<Set>,
 }
 
 #[derive(Debug)]
@@ -96,6 +99,7 @@ impl Pair {
         Self::Direct,
         Self::Served,
         Self::Local,
+        Self::Strict,
         Self::LaterRemotes,
         Self::LaterDirect,
     ];
@@ -104,7 +108,7 @@ impl Pair {
     /// All that is done to the file mfsd does.
     pub(super) const THROUGH_MFSD: &'static [Self] = &[Self::Remotes, Self::Served];
     pub(super) const LATER: &'static [Self] = &[Self::LaterRemotes, Self::LaterDirect];
-    pub(super) const LOCAL: &'static [Self] = &[Self::Local];
+    pub(super) const LOCAL: &'static [Self] = &[Self::Local, Self::Strict];
     pub(super) const REMOTE: &'static [Self] = &[Self::Remotes];
 
     /// The word for it in the names of tests.
@@ -114,13 +118,10 @@ impl Pair {
             Self::Direct => "direct",
             Self::Served => "served",
             Self::Local => "local",
+            Self::Strict => "strict",
             Self::LaterRemotes => "later-remotes",
             Self::LaterDirect => "later-direct",
         }
-    }
-
-    const fn is_mfs_only(self) -> bool {
-        matches!(self, Self::LaterRemotes | Self::LaterDirect)
     }
 
     const fn sides(self) -> [Side; 2] {
@@ -128,7 +129,7 @@ impl Pair {
         // own direct mount does (docs/SEMANTICS.md); what remote processes did is never late.
         let late = match self {
             Self::Local => Late::All,
-            Self::Direct | Self::LaterDirect => Late::Mappings,
+            Self::Direct | Self::LaterDirect | Self::Strict => Late::Mappings,
             Self::Remotes | Self::Served | Self::LaterRemotes => Late::Never,
         };
         let remote = Side { node: 1, way: "/mfs/n3/data", late };
@@ -136,7 +137,7 @@ impl Pair {
             Self::Remotes | Self::LaterRemotes => (2, "/mfs/n3/data"),
             Self::Direct | Self::LaterDirect => (3, "/mfs/n3/data"),
             Self::Served => (3, "/mfs0/n3/data"),
-            Self::Local => (3, "/data"),
+            Self::Local | Self::Strict => (3, "/data"),
         };
         // The home in turn is told of nothing that is stored elsewhere before it is written back.
         let late = match late {
@@ -153,10 +154,18 @@ impl Stage {
     /// Plays a case once. In every second round the two change parts. `alone`: no other case is played at the
     /// same time, since each makes names in a directory that is above them all.
     pub(super) fn play(&self, case: &Case, pair: Pair, round: u32, alone: bool) {
-        let set = match (pair.is_mfs_only(), alone) {
-            (true, _) => self.mfs_only.get_or_init(|| Set::up(Setup::nodes(3).mfs_only())),
-            (false, true) => self.alone.get_or_init(|| Set::up(Setup::nodes(3))),
-            (false, false) => self.usual.get_or_init(|| Set::up(Setup::nodes(3))),
+        let nodes = Setup::nodes(3);
+        let set = match pair {
+            Pair::LaterRemotes | Pair::LaterDirect => {
+                self.mfs_only.get_or_init(|| Set::of(nodes.mfs_only().up()))
+            }
+            Pair::Strict => self.strict.get_or_init(|| {
+                let cluster = nodes.up();
+                cluster.node(3).configure("[export]\nlocal = \"strict\"");
+                Set::of(cluster)
+            }),
+            _ if alone => self.alone.get_or_init(|| Set::of(nodes.up())),
+            _ => self.usual.get_or_init(|| Set::of(nodes.up())),
         };
         let _alone = alone.then(|| set.playing.write());
         let _beside = (!alone).then(|| set.playing.read());
@@ -185,8 +194,7 @@ impl Stage {
 // === impl Set ===
 
 impl Set {
-    fn up(setup: Setup) -> Self {
-        let cluster = setup.up();
+    fn of(cluster: Cluster) -> Self {
         cluster.node(3).run("mkdir -p /mfs0 && mount -t mfs -o dfsa=0 mfs /mfs0");
         let home = cluster.node(3).path("/data");
         Self { hands: Default::default(), playing: RwLock::default(), home, cluster }

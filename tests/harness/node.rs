@@ -122,6 +122,13 @@ impl<'a> Node<'a> {
         self.cluster.change(&["start"], &self.name());
     }
 
+    /// Starts its mfsd anew with this configuration; mounts hear of it a moment later.
+    pub fn configure(&self, text: &str) {
+        self.run(&format!("mkdir -p /etc/mfs && echo '{text}' >/etc/mfs/mfsd.toml"));
+        self.kill_daemon();
+        self.start();
+    }
+
     /// As [`Self::start`], with fail points armed in its mfsd (`mfs::failpoint`).
     pub fn start_failing(&self, points: &str) {
         self.cluster.change_with(&["start"], &self.name(), &[("MFS_FAIL", points)]);

@@ -135,7 +135,7 @@ impl Node {
             without: config.without.clone(),
         };
         let me = identity.node();
-        let terms = (config.export.squash, config.export.mfs_only);
+        let terms = (config.export.squash, config.export.local);
         let served = parts::open_export(&export, terms, me)
             .await
             .with_context(|| config.place_of("export.path"))?;

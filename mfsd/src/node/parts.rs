@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context;
-use mfs::config::Squash;
+use mfs::config::{Local, Squash};
 use mfs::export::{self, Abilities, Export, ExportKeys, ExportSettings, FdBudget, Pool};
 use mfs::identity::Identity;
 use mfs::membership::Member;
@@ -47,7 +47,7 @@ const DESCRIPTORS_PER_PEER: usize = 65_536;
 /// Opens the tree that is served. Blocks, so it runs on a thread for that.
 pub(super) async fn open_export(
     export: &MountExport,
-    (squash, mfs_only): (Squash, bool),
+    (squash, local): (Squash, Local),
     home: NodeId,
 ) -> anyhow::Result<Export> {
     let settings = ExportSettings {
@@ -59,7 +59,7 @@ pub(super) async fn open_export(
             Squash::Root | Squash::None => export::Squash::UntrustedRoot,
             Squash::All => export::Squash::All,
         },
-        mfs_only,
+        local,
         hidden_dirs: vec![export.state_dir.clone()],
         hidden_paths: export.hidden.clone(),
     };

@@ -226,6 +226,11 @@ impl<'a> Effects<'a> {
         }
     }
 
+    /// Whether it neither changes anything nor opens anything but for reading.
+    pub(super) fn only_looks(&self) -> bool {
+        self.changes.is_empty() && (self.opens.is_none() || self.opens_to_read.is_some())
+    }
+
     /// Whether the answer tells something that may be remembered.
     pub(super) fn tells(&self, answer: &Answer) -> bool {
         match answer {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mfs::export;
 use mfs::export::{
-    Export, Interest, LocalChanges, LocalUse, LockRecord, OnWriters, OpenFile, Pool, SharedLock,
-    Tenant, Watched,
+    Export, Interest, LocalChanges, LocalUse, LockRecord, OnDelegations, OnWriters, OpenFile, Pool,
+    SharedLock, Tenant, Watched,
 };
 use mfs::telemetry::metrics as m;
 use mfs::types::op::{
@@ -154,6 +154,22 @@ impl Tree for ExportTree {
 
     fn watch(&self, files: &[(&FileId, Option<FileKind>)]) -> Watched {
         self.export.watch(files)
+    }
+
+    fn watch_names(&self, files: &[(&FileId, Option<FileKind>)]) -> Watched {
+        self.export.watch_names(files)
+    }
+
+    fn is_strict(&self) -> bool {
+        self.export.is_strict()
+    }
+
+    fn on_delegations(&self, exempt: Option<&Path>, give_back: OnDelegations) {
+        self.export.on_delegations(exempt, give_back);
+    }
+
+    fn undelegate(&self, file: &FileId) {
+        self.export.undelegate(file);
     }
 
     fn covers(watched: &Watched, ino: InodeNo) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mfs::clock;
 use mfs::consent::Consent;
+use mfs::export::Delegation;
 use mfs::failpoint::{self, Point};
 use mfs::lease::Terms;
 use mfs::sync::Mutex;
@@ -40,7 +41,7 @@ use super::session::{Owner, Session};
 use super::session_table::{Attachment, SessionTable};
 use super::settling::Settling;
 use super::stream::Conversation;
-use super::tree::Tree;
+use super::tree::{Guard, Tree};
 use super::writers::Writers;
 use crate::peer::{Origin, Peer};
 
@@ -169,6 +170,15 @@ impl<T: Tree> FilesService<T> {
             }
         });
         service.dispatch.tree.on_writers(longest, wake);
+        let coherence = Arc::downgrade(&service.dispatch.coherence);
+        let give_back = Box::new(move |delegations: Vec<Delegation>| {
+            let guards =
+                delegations.into_iter().map(|held| (held.number(), Guard::new(held, false)));
+            if let Some(coherence) = coherence.upgrade() {
+                coherence.end_delegations(guards.collect());
+            }
+        });
+        service.dispatch.tree.on_delegations(service.settings.runtime.as_deref(), give_back);
         service
     }
 

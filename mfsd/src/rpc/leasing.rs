@@ -15,7 +15,7 @@ use mfs::types::{
 };
 use mfs::wire::{MAX_OPENED, features};
 
-use super::coherence::{ChangeHold, Coherence, GuardHold, ReadingHold};
+use super::coherence::{ChangeHold, GuardHold, ReadingHold};
 use super::dispatch::Dispatch;
 use super::effects::{Effects, Keeping, Subject, Told, bits};
 use super::run::{Answer, Granted};
@@ -24,13 +24,6 @@ use super::tree::{Guard, Tree};
 
 /// What is not granted on a file that is written past this daemon.
 const PAST: Leases = Leases::CONTENTS;
-
-/// An open for writing that is under way; dropped, it is over.
-pub(super) struct WriteIntent<T: Tree> {
-    coherence: Arc<Coherence>,
-    session: Arc<Session<T>>,
-    ino: InodeNo,
-}
 
 /// A reading of data that is to be kept.
 pub(super) struct Filling<'a, T: Tree> {
@@ -147,23 +140,6 @@ impl<T: Tree> Dispatch<T> {
         }
     }
 
-    /// Begins an open for writing: from now on its session keeps no data for reading alone, and nobody opens it unasked.
-    pub(super) fn intend(
-        &self,
-        session: &Arc<Session<T>>,
-        operation: &Operation,
-    ) -> Option<WriteIntent<T>> {
-        let Operation::Open(open) = operation else { return None };
-        if !open.access.writes() {
-            return None;
-        }
-        let ino = self.tree.number_of(&open.file)?;
-        self.coherence.intend(ino);
-        session.opens.lock().intend(ino);
-        let coherence = Arc::clone(&self.coherence);
-        Some(WriteIntent { coherence, session: Arc::clone(session), ino })
-    }
-
     /// Begins a fill; before the tree is looked at.
     pub(super) fn begin_filling(
         &self,
@@ -246,6 +222,12 @@ impl<T: Tree> Dispatch<T> {
         if !session.remembers.load(Ordering::Acquire) {
             return None;
         }
+        if self.tree.is_strict() && !effects.only_looks() {
+            // It would wait for the delegations that it took. Nor need it wait for those that its client has let go of.
+            let known = effects.known.iter().filter_map(|(file, _)| self.file(session, *file));
+            known.for_each(|file| self.tree.undelegate(&file));
+            return None;
+        }
         let told = effects.told().map(|(file, kind)| Some((self.file(session, file)?, kind)));
         let told: Vec<_> = told.collect::<Option<_>>()?;
         if told.is_empty() {
@@ -254,7 +236,7 @@ impl<T: Tree> Dispatch<T> {
         let reading = self.coherence.begin_reading();
         // After the beginning: what is forgotten from now on is forgotten for this reading, too.
         let told: Vec<_> = told.iter().map(|(file, kind)| (file, *kind)).collect();
-        let watched = self.tree.watch(&told);
+        let watched = self.tree.watch_names(&told);
         Some(Telling { reading, watched, found: Vec::new(), empty: None, changed: Vec::new() })
     }
 
@@ -574,24 +556,4 @@ fn tell_parts(listing: &mut Listing, leased: &HashSet<InodeNo>, takes_parts: boo
         whole &= is_leased;
     }
     !leased.is_empty() && (whole || takes_parts)
-}
-
-// === impl WriteIntent ===
-
-impl<T: Tree> WriteIntent<T> {
-    /// What nobody may keep of the file then, if anybody keeps it: its session no pages for reading alone, and
-    /// nobody an open.
-    pub(super) fn kept(&self, coherence: &Coherence) -> Option<Touch> {
-        let filled = coherence.is_data_leased(self.ino).then_some(Leases::DATA_READ);
-        let held = coherence.guarded_for(self.ino).map(|(_, held)| held);
-        let kept = filled.into_iter().chain(held).collect::<Leases>();
-        (!kept.is_empty()).then_some((self.ino, kept))
-    }
-}
-
-impl<T: Tree> Drop for WriteIntent<T> {
-    fn drop(&mut self) {
-        self.session.opens.lock().forgo(self.ino);
-        self.coherence.forgo(self.ino);
-    }
 }

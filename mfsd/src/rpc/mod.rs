@@ -58,6 +58,7 @@ mod stream;
 mod tests;
 mod tree;
 mod write_back;
+mod write_intent;
 mod writers;
 
 pub(crate) use export_tree::ExportTree;

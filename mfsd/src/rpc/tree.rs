@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mfs::export::{Interest, LocalChanges, LocalUse, LockRecord, OnWriters};
+use mfs::export::{Interest, LocalChanges, LocalUse, LockRecord, OnDelegations, OnWriters};
 use mfs::types::op::{Create, Entry, Open, Opened, Operation, Outcome, SetLock, TakenLock};
 use mfs::types::{
     Access, Attr, Caller, DataVersion, Errno, FileId, FileKind, FileName, InodeNo, NodeId, OpenId,
@@ -131,6 +131,22 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// Begins a reading of these files, each with its kind if that is known. As far as they can be watched,
     /// each local change of them is in [`Self::local_changes`] from then on, or something that stands for it.
     fn watch(&self, files: &[(&FileId, Option<FileKind>)]) -> Self::Watched;
+
+    /// The same for a reading of names and attributes: a strict tree covers only what is delegated.
+    fn watch_names(&self, files: &[(&FileId, Option<FileKind>)]) -> Self::Watched {
+        self.watch(files)
+    }
+
+    /// Whether names and attributes may be remembered only under delegations, which all who change them wait for.
+    fn is_strict(&self) -> bool {
+        false
+    }
+
+    /// Has `give_back` called with the delegations that are to end; none is taken below `exempt`.
+    fn on_delegations(&self, _exempt: Option<&Path>, _give_back: OnDelegations) {}
+
+    /// Ends the delegation of a regular file whose attributes nobody remembers.
+    fn undelegate(&self, _file: &FileId) {}
 
     /// Whether the reading began with this file, and local changes of it are noticed.
     fn covers(watched: &Self::Watched, ino: InodeNo) -> bool;

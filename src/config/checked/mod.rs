@@ -51,6 +51,17 @@ struct Places {
     lines: BTreeMap<&'static str, usize>,
 }
 
+/// What holds for processes of a node that use its tree beside `/mfs`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Local {
+    /// What they do to data is seen at once, to names and attributes a moment later.
+    Any,
+    /// Names and attributes are seen at once, too: they wait until mounts have forgotten what they change.
+    Strict,
+    /// There are none, so that mounts may answer programs before this node has heard of it.
+    MfsOnly,
+}
+
 /// The tree that is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportConfig {
@@ -60,8 +71,8 @@ pub struct ExportConfig {
     pub read_only: bool,
     /// Who is not who they say.
     pub squash: Squash,
-    /// Local processes use it through mounts of mfs alone.
-    pub mfs_only: bool,
+    /// What holds for local processes that use it beside mounts of mfs.
+    pub local: Local,
     /// What peers do not see; absolute paths.
     pub hidden: Vec<PathBuf>,
 }
@@ -140,7 +151,7 @@ impl Default for Config {
                 path: PathBuf::from("/"),
                 read_only: false,
                 squash: Squash::Root,
-                mfs_only: false,
+                local: Local::Any,
                 hidden: Vec::new(),
             },
             peers: BTreeMap::new(),
@@ -326,9 +337,9 @@ impl Check<'_> {
             squash: self
                 .option(raw.squash.as_ref(), |text| parse_squash(text))?
                 .unwrap_or(defaults.squash),
-            mfs_only: self
+            local: self
                 .option(raw.local.as_ref(), |text| parse_local(text))?
-                .unwrap_or(defaults.mfs_only),
+                .unwrap_or(defaults.local),
             hidden: self.list(raw.hidden.as_ref(), |text| parse_path(text))?,
         })
     }
@@ -425,12 +436,14 @@ fn parse_squash(text: &str) -> Result<Squash, String> {
     }
 }
 
-/// Whether local processes use the tree through mounts of mfs alone.
-fn parse_local(text: &str) -> Result<bool, String> {
+fn parse_local(text: &str) -> Result<Local, String> {
     match text {
-        "any" => Ok(false),
-        "mfs-only" => Ok(true),
-        _ => Err(format!("{text:?} is no use by local processes: write \"any\" or \"mfs-only\"")),
+        "any" => Ok(Local::Any),
+        "strict" => Ok(Local::Strict),
+        "mfs-only" => Ok(Local::MfsOnly),
+        _ => Err(format!(
+            "{text:?} is no use by local processes: write \"any\", \"strict\" or \"mfs-only\""
+        )),
     }
 }
 

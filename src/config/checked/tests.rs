@@ -52,7 +52,7 @@ fn everything_that_can_be_said() {
     assert_eq!(config.seeds.len(), 6);
     assert!(!config.beacon && config.export.read_only);
     assert_eq!(config.export.squash, Squash::All);
-    assert!(config.export.mfs_only);
+    assert_eq!(config.export.local, Local::MfsOnly);
     assert_eq!(config.export.hidden, [Path::new("/srv/data/private")]);
     assert!(config.trusts_root_of(&NodeName::parse("beta").unwrap(), false));
     assert!(!config.trusts_root_of(&NodeName::parse("gamma").unwrap(), true));
@@ -107,7 +107,7 @@ fn wrong_values_are_refused_by_line_and_with_a_remedy() {
         ("[export]\npath = \"/srv/../etc\"", 2, "write it from / on"),
         ("[export]\npath = \"\"", 2, "write it from / on"),
         ("[export]\nsquash = \"root_squash\"", 2, "\"root\", \"all\" or \"none\""),
-        ("[export]\nlocal = \"none\"", 2, "write \"any\" or \"mfs-only\""),
+        ("[export]\nlocal = \"none\"", 2, "write \"any\", \"strict\" or \"mfs-only\""),
         ("[export]\nhidden = [\"x\"]", 2, "write it from / on"),
         ("[peer.Beta]\ntrust_root = true", 1, "beginning with a letter"),
         ("name = ", 1, ""),

@@ -86,6 +86,8 @@ pub struct Watched {
     began: u64,
     /// The tree was not looked at before this moment.
     looked: u64,
+    /// What it covers is delegated, too.
+    is_strict: bool,
     covered: Vec<InodeNo>,
 }
 
@@ -143,10 +145,19 @@ impl Export {
     /// Begins a reading of these files, which it watches as far as that can be done, each with its kind if
     /// that is known. From then on each change of them is in [`Self::local_changes`].
     pub fn watch(&self, files: &[(&FileId, Option<FileKind>)]) -> Watched {
+        self.begin_watching(files, false)
+    }
+
+    /// The same for a reading of names and attributes: where the export is strict, it covers only what is delegated.
+    pub fn watch_names(&self, files: &[(&FileId, Option<FileKind>)]) -> Watched {
+        self.begin_watching(files, self.is_strict())
+    }
+
+    fn begin_watching(&self, files: &[(&FileId, Option<FileKind>)], is_strict: bool) -> Watched {
         let Some(watcher) = self.tree.watch.0.get() else { return Watched::default() };
         let began = watcher.marks().lock().begin();
         let watcher = Some(Arc::clone(watcher));
-        let mut watched = Watched { watcher, began, looked: began, covered: Vec::new() };
+        let mut watched = Watched { watcher, began, looked: began, is_strict, covered: Vec::new() };
         for (file, kind) in files {
             if self.cover(&watched, file, *kind).is_some()
                 && let Some(ino) = self.number_of(file)
@@ -164,7 +175,7 @@ impl Export {
         let Entry { file, attr } = found;
         match self.cover(watched, file, Some(attr.kind)) {
             None => false,
-            Some(since) if since <= watched.looked => true,
+            Some(since) if since <= watched.looked && !watched.is_strict => true,
             Some(_) => match self.look_again(file, attr) {
                 Ok(again) if again.ino == attr.ino => {
                     *attr = again;
@@ -191,6 +202,7 @@ impl Export {
     /// anything and nothing was read for so long. How many files are watched now.
     pub fn watch_less(&self, interest: &dyn Interest, idle: Duration) -> usize {
         let Some(watcher) = self.tree.watch.0.get() else { return 0 };
+        self.delegate_less(interest);
         if watcher.unmark_all(idle, || !interest.in_anything()) {
             return 0;
         }
@@ -214,6 +226,9 @@ impl Export {
             return None;
         };
         let since = self.cover_file_system(watcher, mount)?;
+        if watched.is_strict {
+            self.delegate(file)?;
+        }
         if kind.is_some_and(|kind| !changes_by_writing(kind)) {
             return Some(since);
         }

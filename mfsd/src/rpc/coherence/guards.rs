@@ -217,6 +217,7 @@ impl Inner {
         let freed = files.into_iter().filter_map(|ino| self.guards.free(ino, &self.grantor));
         let mut freed: Vec<_> = freed.collect();
         freed.append(&mut self.kept_back.free(given, &self.grantor));
+        freed.append(&mut self.delegated.free(given, &self.grantor));
         m::SERVER_FILES_GUARDED.set(i64::try_from(self.guards.files.len()).unwrap_or(i64::MAX));
         freed
     }
@@ -447,6 +448,24 @@ mod tests {
         coherence.returned(session, ReturnLease { recall: 1, files: handles });
         assert_eq!(count.load(Ordering::Relaxed), 2, "the first two were used again");
         assert_eq!(open(*last), Leases::HANDLE);
+    }
+
+    #[test]
+    fn a_delegation_is_kept_until_what_was_granted_under_it_is_returned() {
+        let (coherence, count) = (coherence(), Arc::new(AtomicUsize::new(0)));
+        let session = SessionId::new(1).expect("not 0");
+        let (outbox, mut inbox) = mpsc::unbounded_channel();
+        coherence.attach(session, 1, &outbox);
+        let names = (FILE, Leases::DIRECTORY);
+        assert_eq!(coherence.begin_reading().grant(session, None, &[names])[..], [names.1]);
+        let under_way = coherence.begin_reading();
+        coherence
+            .end_delegations([FILE, FILE.next()].map(|ino| (ino, take(&count).unwrap())).into());
+        assert_eq!(count.load(Ordering::Relaxed), 1, "nobody remembers the second");
+        assert!(inbox.try_recv().is_ok(), "the first is asked back");
+        coherence.returned(session, ReturnLease { recall: 1, files: vec![names] });
+        assert_eq!(count.load(Ordering::Relaxed), 0);
+        assert_eq!(under_way.grant(session, None, &[names])[..], [Leases::empty()]);
     }
 
     #[test]

@@ -5,8 +5,8 @@
 //! and no place in its peer's lane: a peer that is asked for leases is answered meanwhile.
 //!
 //! Its parts: `claims` (what a mount of this node is to leave to this daemon), `holds` (changes and readings under way), `growth` (what became longer), `guards` (what keeps
-//! local processes from writing), `kept_back` (what keeps them from looking at what is yet to be written), `picture`
-//! (for people).
+//! local processes from writing), `kept_back` (what keeps them from looking at what is yet to be written), `delegated`
+//! (what keeps them from changing names and attributes), `picture` (for people).
 //!
 //! Lock order; what was admitted runs under the first at most, and neither waits nor looks at the tree:
 //!   Coherence::noticing
@@ -15,6 +15,7 @@
 //!       Writers::inner        (a leaf)
 
 mod claims;
+mod delegated;
 mod growth;
 mod guards;
 mod holds;
@@ -41,6 +42,7 @@ use smallvec::SmallVec;
 use tokio::sync::mpsc::WeakUnboundedSender;
 
 use self::claims::Claims;
+use self::delegated::Delegated;
 pub(super) use self::guards::GuardHold;
 use self::guards::Guards;
 pub(super) use self::holds::{ChangeHold, ReadingHold};
@@ -78,6 +80,7 @@ struct Inner {
     /// Sessions that are to be ended.
     cut: Vec<SessionId>,
     guards: Guards,
+    delegated: Delegated,
     kept_back: KeptBack,
     claims: Claims,
 }
@@ -151,6 +154,7 @@ impl Coherence {
                 streams: HashMap::new(),
                 cut: Vec::new(),
                 guards: Guards::new(guards),
+                delegated: Delegated::default(),
                 kept_back,
                 claims,
             }),

@@ -23,7 +23,6 @@ use mfs::wire::{Failure, ProtocolCode, Refusal, Request, features};
 
 use super::coherence::{Asked, Asker, ChangeHold, Coherence};
 use super::effects::{Effects, Keeping};
-use super::leasing::WriteIntent;
 use super::ledger;
 use super::limits::Limits;
 use super::lock_waiters::LockWaiters;
@@ -38,6 +37,7 @@ use super::session::{Ended, Session};
 use super::settling::Settling;
 use super::sink::{Executed, Recipient, Sink};
 use super::tree::{Opens, Tree};
+use super::write_intent::WriteIntent;
 
 /// Says what a node is called.
 pub(super) type NamesOf = Box<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
