@@ -15,7 +15,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ServerConfig};
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+    CertificateError, CipherSuite, DigitallySignedStruct, DistinguishedName, Error, OtherError,
+    SignatureScheme,
 };
 
 use super::trust::verify_by_digest;
@@ -112,7 +113,12 @@ fn finish_client(mut client: ClientConfig) -> Arc<ClientConfig> {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(default_provider())
+    let mut provider = default_provider();
+    // Ten rounds in place of fourteen, and as strong as the keys of the certificates. All of TLS 1.3 has it (RFC 8446, 9.1).
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
 }
 
 /// The name under which rustls is to look for a node: its id, which the verifier compares with the
