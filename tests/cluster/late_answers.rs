@@ -43,8 +43,7 @@ fn a_late_answer_cuts_no_mapping_short() {
         n3.run("echo >/run/mfs/go-on");
         assert!(change.wait().expect("it is a child").success());
         // For the kernel to take it in, and for whoever sets it right.
-        std::thread::sleep(Duration::from_secs(1));
-        n1.run("touch /tmp/stop");
+        n1.run("sleep 1 && touch /tmp/stop");
         let ended = loader.wait().expect("it is a child");
         assert!(ended.success(), "{operation}: {ended}");
     }
