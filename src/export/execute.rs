@@ -13,8 +13,8 @@ use super::open_file::OpenFile;
 use super::tenant::Tenant;
 use super::{Export, read_only};
 use crate::sync::Mutex;
-use crate::types::op::{self, Call, Create, Open, Opened, Operation, Outcome};
-use crate::types::{Caller, Errno, OpenFlags, OpenId};
+use crate::types::op::{Call, Create, Open, Opened, Operation, Outcome};
+use crate::types::{Caller, Errno, OpenId};
 
 /// What is open in one session. Its owner decides what an unknown id means to the other side; here it
 /// is EBADF.
@@ -94,19 +94,11 @@ impl Export {
     pub fn execute(
         &self,
         caller: &Caller,
-        mut operation: Operation,
+        operation: Operation,
         opens: &dyn Opens,
     ) -> Result<Outcome, Errno> {
         if self.read_only {
             read_only::admit(&operation)?;
-        }
-        if let Operation::Open(op::Open { access, flags, .. })
-        | Operation::Create(op::Create { access, flags, .. }) = &mut operation
-            && access.writes()
-            && self.is_strict()
-        {
-            // A delegation of this process is waited for: the caller has nothing to do with it.
-            *flags -= OpenFlags::NONBLOCK;
         }
         let find = |open| opens.find(open).ok_or(Errno::BadF);
         Ok(match operation {
@@ -210,7 +202,7 @@ impl Export {
         open: &Open,
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
-        let file = self.open_file(caller, open, opens.tenant())?;
+        let file = self.past_delegations(|| self.open_file(caller, open, opens.tenant()))?;
         let opened = file.opened()?;
         opens.keep(open.open, file)?;
         Ok(opened)
@@ -222,7 +214,8 @@ impl Export {
         create: &Create,
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
-        let (file, entry) = self.create(caller, create, opens.tenant())?;
+        let (file, entry) =
+            self.past_delegations(|| self.create(caller, create, opens.tenant()))?;
         let opened = Opened { entry, proof: file.proof(), data: Bytes::new(), closed: false };
         opens.keep(create.open, file)?;
         Ok(opened)

@@ -131,7 +131,12 @@ fn a_file_that_a_reader_has_emptied_is_empty(two: &Two<'_>) {
         read_often(&two.b, "f");
         let kept = two.b.open("f", O_RDONLY).unwrap();
         assert_eq!(two.b.all(kept).unwrap().len(), 10_000);
-        let emptied = two.a.open("f", O_RDONLY | O_TRUNC).unwrap();
+        let mut opens =
+            std::iter::repeat_with(|| two.a.open("f", O_RDONLY | O_TRUNC)).take(100_000);
+        // Under a delegation the kernel refuses it to local processes (docs/SEMANTICS.md).
+        let is_local = two.a.base.starts_with("/data");
+        let emptied =
+            opens.find(|opened| !is_local || *opened != Err(Errno::AGAIN)).unwrap().unwrap();
         two.b.sees(0, |b| b.all(kept).unwrap().len());
         two.b.sees(0, |b| b.get("f").unwrap().len());
         two.a.close(emptied).unwrap();

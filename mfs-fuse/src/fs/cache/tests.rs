@@ -183,9 +183,9 @@ fn after_the_term_and_without_a_connection_nothing_is_known() {
     let node = node(true);
     look_up(&node, "a", Ok(entry(2, 7)));
     let late = NOW + Duration::from_secs(10);
-    assert_eq!(node.attr(late, USER, ino(2)), None);
+    assert_eq!(node.attr(late, ino(2)), None);
     node.extended(late, late);
-    assert_eq!(node.attr(late, USER, ino(2)), None, "a new term does not bring back old values");
+    assert_eq!(node.attr(late, ino(2)), None, "a new term does not bring back old values");
     begin(&node, true, true);
     look_up(&node, "a", Ok(entry(2, 7)));
     node.lost();
