@@ -5,6 +5,7 @@
 mod addresses;
 mod configuration;
 mod crashes;
+mod crowd;
 mod cuts;
 mod daemon_restart;
 mod direct;

@@ -85,3 +85,22 @@ fn a_job_that_cannot_move_keeps_no_other_from_moving() {
         command.wait().expect("it was started");
     }
 }
+
+#[test]
+fn jobs_go_to_the_node_with_the_larger_quota() {
+    let cluster = Setup::nodes(2).cpus("0.2").up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("cd /sys/fs/cgroup && if test -e cpu.max; then echo 80000 >cpu.max; else echo 80000 >cpu.cfs_quota_us; fi");
+    n2.run("mfs block");
+    eventually("n1 knows it", LONG, || n1.run("mfs nodes --json").contains("\"blocked\""));
+    let line = "for n in 1 2; do mfs run -- sh -c 'while :; do :; done' & done; wait";
+    let mut both = n1.command("sh").args(["-c", line]).spawn().expect("it starts");
+    let on =
+        |node: &str| jobs(n2).iter().filter(|job| job["pid"] != 0 && job["node"] == node).count();
+    eventually("both run at home", LONG, || on("n1") == 2);
+    n2.run("mfs unblock");
+    // Between equal nodes one would stay; here half of the larger is twice the smaller.
+    eventually("both have gone", LONG, || on("n2") == 2);
+    n1.run("mfs kill -s KILL n1.1 n1.2");
+    both.wait().expect("it was started");
+}

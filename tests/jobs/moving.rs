@@ -94,6 +94,25 @@ END
     n1.run(here);
 }
 
+/// What openMosix was first tried with.
+#[test]
+fn the_founding_experiments_come_out_equal_wherever_they_ran() {
+    let cluster = Setup::nodes(3).up();
+    let line = "
+        awk 'BEGIN {for (i = 0; i < 10000; i++) for (j = 0; j < 10000; j++) n++; print n}' >/data/sum &
+        echo 'scale=5000;4*a(1)' | BC_LINE_LENGTH=0 bc -l >/data/pi &
+        echo >/data/ready; wait
+        until test -e /data/enough; do sleep 0.05; done
+        cat /data/sum; sha256sum </data/pi";
+    let job = Moving::begin(&cluster, line);
+    job.moves_ten_times();
+    let output = job.end();
+    // Of what bc prints without mfs.
+    let digest = "fc797edd9b1f6d7f7ee037ea563ae72e1dda6b323a9f798c56432aa91b5d87a7";
+    assert_eq!(text(&output.stdout), format!("100000000\n{digest}  -"));
+    assert!(output.status.success(), "{}", text(&output.stderr));
+}
+
 /// Threads, descriptors of all kinds that CRIU carries, and memory that is looked at again.
 const PROGRAM: &str = r#"
 import ctypes, hashlib, mmap, os, select, signal, socket, sys, tempfile, threading, time

@@ -1,37 +1,23 @@
-//! `mfs run` as the launcher of MPI, as docs/MPI.md has it. MPI itself is not needed: who plays mpirun here starts its
-//! processes by the same launcher, in the same way, and hears from them over the network, too.
+//! `mfs run` as the launcher of MPI, as docs/MPI.md has it. With Open MPI.
 
 use mfs_tests::Setup;
 
 /// Where the document shows the launcher: lines that are indented, from this one on.
 const FIRST_LINE: &str = "    #!/bin/sh\n";
 
-/// Adds up pi in parts, two on each node that is named, and says it; fails if a process does.
-const MPIRUN: &str = r#"
-import socket, subprocess, sys
-hosts = sys.argv[1:]
-here = subprocess.check_output(["hostname", "-I"], text=True).split()[0]
-serves = socket.create_server((here, 0)); serves.settimeout(60)
-count = 2 * len(hosts)
-started = [
-    subprocess.Popen(["/usr/local/bin/mfs-launch", "-x", hosts[part % len(hosts)],
-                      "python3", "/data/part.py", here, str(serves.getsockname()[1]), str(part), str(count)])
-    for part in range(count)]
-total, nodes = 0, set()
-for _ in range(count):
-    part, node = serves.accept()[0].makefile().read().split()
-    total += float(part); nodes.add(node)
-assert [process.wait() for process in started] == [0] * count
-print("%.6f" % total, *sorted(nodes))
-"#;
-
-const PART: &str = r#"
-import os, socket, sys
-address, port, first, count = sys.argv[1], *map(int, sys.argv[2:])
-steps = 100000
-places = ((i + 0.5) / steps for i in range(first, steps, count))
-part = sum(4 / (1 + x * x) for x in places) / steps
-socket.create_connection((address, port)).sendall(b"%.12f %s" % (part, os.readlink("/mfs/here").encode()))
+/// Adds up pi in parts, and says where. It calls the library as a program in C would, which spares the headers.
+const PI: &str = r#"
+import ctypes as c, os
+mpi = c.CDLL("libmpi.so.40", c.RTLD_GLOBAL)
+world, double, add = (c.byref(c.c_char.in_dll(mpi, "ompi_mpi_" + name)) for name in ["comm_world", "double", "op_sum"])
+rank, size, total, steps = c.c_int(), c.c_int(), c.c_double(), 100000
+mpi.MPI_Init(None, None)
+mpi.MPI_Comm_rank(world, c.byref(rank))
+mpi.MPI_Comm_size(world, c.byref(size))
+part = c.c_double(sum(4 / (1 + ((i + 0.5) / steps) ** 2) for i in range(rank.value, steps, size.value)) / steps)
+mpi.MPI_Allreduce(c.byref(part), c.byref(total), 1, double, add, world)
+os.write(1, b"%d %s %.6f\n" % (rank.value, os.readlink(b"/mfs/here"), total.value))
+mpi.MPI_Finalize()
 "#;
 
 #[test]
@@ -44,8 +30,11 @@ fn processes_are_launched_as_by_ssh_and_speak_with_each_other() {
     let launcher = lines.collect::<Vec<_>>().join("\n");
     n1.run(&format!(
         "mkdir -p /data; cat >/usr/local/bin/mfs-launch <<'EOF'\n{launcher}\nEOF\n\
-         chmod 755 /usr/local/bin/mfs-launch; cat >/data/mpirun.py <<'EOF'\n{MPIRUN}\nEOF\n\
-         cat >/data/part.py <<'EOF'\n{PART}\nEOF"
+         chmod 755 /usr/local/bin/mfs-launch; cat >/data/pi.py <<'EOF'\n{PI}\nEOF"
     ));
-    assert_eq!(n1.run("python3 /data/mpirun.py n2 n3"), "3.141593 n2 n3");
+    let said = n1.run(
+        "cd /data && timeout 300 mpirun --allow-run-as-root --mca plm_rsh_agent /usr/local/bin/mfs-launch \
+         --mca mpi_yield_when_idle 1 --bind-to none -H n2:2,n3:2 -n 4 python3 pi.py >said && sort said",
+    );
+    assert_eq!(said, "0 n2 3.141593\n1 n2 3.141593\n2 n3 3.141593\n3 n3 3.141593");
 }
