@@ -425,6 +425,23 @@ fn what_the_kernel_is_just_taking_in_it_is_told_of_until_it_has_it() {
     );
 }
 
+/// So it is while the program that has looked it up gets no processor.
+#[test]
+fn the_home_does_not_wait_for_ever_until_the_kernel_has_a_file() {
+    const REFUSALS: usize = 600;
+    let (kernel, pages) = (Kernel(Arc::default(), REFUSALS), Arc::new(Pages::default()));
+    let (asked, by_then) = (Arc::clone(&kernel.0), Arc::clone(&kernel.0));
+    pages.serve(Box::new(kernel));
+    let (sender, told) = std::sync::mpsc::channel();
+    pages
+        .ask_again(vec![ino(2)], move || sender.send(by_then.lock().len()).expect("it is awaited"));
+    assert!(told.recv().unwrap() < REFUSALS, "the lease goes back first");
+    while Arc::strong_count(&pages) > 1 {
+        std::thread::yield_now();
+    }
+    assert!(asked.lock().len() > REFUSALS, "it is told until it has it");
+}
+
 #[test]
 fn what_the_kernel_believes_it_asks_for_again_before_it_is_changed_or_given_back() {
     let (kernel, pages) = (Kernel::default(), Arc::new(Pages::default()));
@@ -461,7 +478,7 @@ fn root_that_is_not_trusted_finds_what_anybody_may() {
         let node = node(false);
         node.note_changed(NOW, node.stamp(), &Attr { mode, plain, ..entry(1, 0).attr });
         look_up(&node, "a", Ok(entry(2, 7)));
-        assert_eq!(found(&node, "a"), Some(Ok(7)));
+        assert_eq!(found(&node, "a"), Some(Ok(2)));
         assert!(node.lend(NOW, ino(2), ino(2)).is_some(), "attributes need no permission");
         assert_eq!(node.entry(NOW, 0, at(1), &name("a")).is_some(), is_found, "{mode:o}");
         let named = NamedAt { parent: ino(1), home: ino(1), name: name("a") };

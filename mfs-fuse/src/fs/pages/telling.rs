@@ -14,8 +14,12 @@ const TAKING_IN: Duration = Duration::from_micros(50);
 /// How long it is left alone at most before it is looked again whether it has.
 const LONGEST_PAUSE: Duration = Duration::from_millis(5);
 
-/// After this nothing that it was answered with before is believed by it any more: leases are shorter.
-const FORGOTTEN: Duration = Duration::from_secs(15);
+/// How long a home is kept waiting for that: half of its patience. The kernel takes a file in on the thread of the program
+/// that has asked, which may get no processor; the home would end the session, and all programs here would lose their locks.
+const LONGEST_WAIT: Duration = Duration::from_secs(2);
+
+/// How long the kernel is told all the same: it counts how long it may believe an answer from when it takes that in.
+const LONGEST_TELLING: Duration = Duration::from_secs(600);
 
 // === impl Pages ===
 
@@ -45,10 +49,20 @@ impl Pages {
         }
     }
 
-    /// Has the kernel ask for attributes again, also for those that it was just answered with and has yet to take in.
+    /// Has the kernel ask for attributes again, also for those that it was just answered with and has yet to take in. What
+    /// takes too long goes on by itself.
+    fn insist(self: &Arc<Self>, numbers: Vec<InodeNo>) {
+        let late = self.insist_for(LONGEST_WAIT, numbers);
+        if !late.is_empty() {
+            let pages = Arc::clone(self);
+            apart(move || drop(pages.insist_for(LONGEST_TELLING, late)));
+        }
+    }
+
+    /// The same for so long; answers those that it has not taken in by then.
     #[expect(clippy::disallowed_methods, reason = "the kernel does not say when it has a file")]
-    fn insist(&self, mut numbers: Vec<InodeNo>) {
-        let Some(kernel) = self.kernel.get() else { return };
+    fn insist_for(&self, longest: Duration, mut numbers: Vec<InodeNo>) -> Vec<InodeNo> {
+        let Some(kernel) = self.kernel.get() else { return Vec::new() };
         let (begin, mut pause, mut last) = (mfs::clock::now(), TAKING_IN, Vec::new());
         loop {
             let has_waited = pause > TAKING_IN;
@@ -57,7 +71,7 @@ impl Pages {
                 last.extend((is_told && has_waited).then_some(*ino));
                 !is_told
             });
-            if numbers.is_empty() || begin.elapsed() > FORGOTTEN {
+            if numbers.is_empty() || begin.elapsed() > longest {
                 break;
             }
             std::thread::sleep(pause);
@@ -68,6 +82,7 @@ impl Pages {
             std::thread::sleep(TAKING_IN);
             last.retain(|ino| !kernel.ask_again(*ino));
         }
+        numbers
     }
 
     /// Has the kernel ask for attributes again and look up names, and then does `then`: the second may block, for which it
