@@ -209,11 +209,16 @@ fn where_root_is_nobody_as_much_is_remembered_and_root_gains_nothing() {
     );
     let (directory, user) = ("/mfs/n2/srv/d", "setpriv --reuid 1000 --regid 1000 --clear-groups");
     for line in ["stat open/f", "ls -l open", "cat open/f", &format!("{user} cat own/f")] {
-        assert_eq!(requests_of(n1, directory, &format!("{line}; {line}"), line), 0, "{line}");
+        assert_eq!(
+            requests_of(n1, directory, &format!("{line}; {line}"), line),
+            0,
+            "{line}: {}",
+            n1.mount_figures()
+        );
     }
     let asked = || n1.mount_figures()["mfs_mount_requests_total"].as_u64().expect("a count");
     let before = asked();
-    n1.run(&format!("{user} stat $(yes {directory}/open/f | head -n 1000)"));
+    n1.run(&format!("cd {directory} && {user} stat $(yes open/f | head -n 1000)"));
     let asked = asked() - before;
     assert!(asked < 500, "the kernel has asked {asked} times for 1,000 looks at one file");
     for line in [

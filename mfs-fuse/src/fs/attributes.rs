@@ -11,7 +11,7 @@ use mfs::types::{AccessMode, Attr, Errno, InodeNo, SetAttr, SetXattrMode, StatFs
 use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
 use super::selection::SELECT_XATTR;
-use super::{MountedFs, Request};
+use super::{MountedFs, Place, Request};
 
 /// Longest that `df` of a path inside a node waits for that node, before it shows nothing of it.
 const STATFS_PATIENCE: Duration = Duration::from_secs(2);
@@ -201,13 +201,24 @@ impl MountedFs {
         }
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::NoData).await?;
+        let value = self.ask_xattr(request, &place, &name).await;
+        let value = self.or_removed(request, ino, value, |_| Err(Errno::NoData));
+        value.map_err(|errno| unlabelled(&name, errno))
+    }
+
+    /// Asks the home of a file for an extended attribute, and remembers the answer.
+    pub(super) async fn ask_xattr(
+        &self,
+        request: &Request,
+        place: &Place,
+        name: &XattrName,
+    ) -> Result<Bytes, Errno> {
         let cache = self.cache.node(place.node);
         let stamp = cache.stamp();
-        let get = op::GetXattr { file: place.file, name: name.clone() };
-        let answer = place.backing.call_leased(&origin, get).await;
-        cache.note_xattr(since_boot(), stamp, place.home, &name, &answer);
-        let value = self.or_removed(request, ino, answer.result, |_| Err(Errno::NoData));
-        value.map_err(|errno| unlabelled(&name, errno))
+        let get = op::GetXattr { file: place.file.clone(), name: name.clone() };
+        let answer = place.backing.call_leased(&request.origin(), get).await;
+        cache.note_xattr(since_boot(), stamp, place.home, name, &answer);
+        answer.result
     }
 
     /// Sets an extended attribute.

@@ -13,6 +13,7 @@ use super::cache::{Changing, NamedAt};
 use super::inode_map::Subject;
 use super::known::Believed;
 use super::process::Asker;
+use super::write_back::is_away;
 use super::{MountedFs, Place, Request};
 
 // === impl MountedFs ===
@@ -52,6 +53,12 @@ impl MountedFs {
             return known;
         }
         let node = place.node;
+        if let Some(acl) = self.cache.node(node).missing_acl(since_boot(), place.home)
+            && let Err(errno) = self.ask_xattr(request, &place, &acl).await
+            && is_away(errno)
+        {
+            return Err(errno);
+        }
         let entry = self.ask_where(request, place, (parent, &name)).await?;
         Ok(self.give_found(request.asker, (parent, &name), node, entry))
     }

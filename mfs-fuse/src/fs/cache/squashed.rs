@@ -45,6 +45,14 @@ impl NodeCache {
     ) -> bool {
         uid != ROOT || self.inner.lock().permits_root(now, ino, to)
     }
+
+    /// The extended attribute that must be read before it is known whether root may search a directory. The kernel does
+    /// not read it for the owner.
+    pub(in crate::fs) fn missing_acl(&self, now: Duration, ino: InodeNo) -> Option<XattrName> {
+        let mut inner = self.inner.lock();
+        let matters = !inner.trusts_root && inner.mode_permits_all(now, ino, Permission::Search);
+        (matters && inner.memory.xattr(ino, &ACL).is_none()).then(|| ACL.clone())
+    }
 }
 
 // === impl Inner ===
@@ -52,10 +60,13 @@ impl NodeCache {
 impl Inner {
     /// Whether the home is known to permit it to this node's root.
     pub(super) fn permits_root(&mut self, now: Duration, ino: InodeNo, to: Permission) -> bool {
-        let bits = to as u16;
         self.trusts_root
-            || (self.holder.holds(now, ino, Leases::ATTRIBUTES)
-                && self.memory.attr(ino).is_some_and(|attr| attr.mode & bits == bits)
-                && self.memory.xattr(ino, &ACL) == Some(None))
+            || (self.mode_permits_all(now, ino, to) && self.memory.xattr(ino, &ACL) == Some(None))
+    }
+
+    fn mode_permits_all(&mut self, now: Duration, ino: InodeNo, to: Permission) -> bool {
+        let bits = to as u16;
+        self.holder.holds(now, ino, Leases::ATTRIBUTES)
+            && self.memory.attr(ino).is_some_and(|attr| attr.mode & bits == bits)
     }
 }
