@@ -94,6 +94,24 @@ END
     n1.run(here);
 }
 
+/// There it lies for who has fetched the sources to /tmp, which is an empty one while a job is restored.
+#[test]
+fn a_criu_below_tmp_restores() {
+    let cluster = Setup::nodes(3).up();
+    let (n3, real) = (cluster.node(3), mfs_tests::criu());
+    if !real.starts_with("/tmp") {
+        let script = format!("'#!/bin/sh -p' 'exec {} \"$@\"'", real.display());
+        n3.run(&format!(
+            "mkdir /tmp/own && cd /tmp/own && printf '%s\\n' {script} >criu && chmod 755 criu"
+        ));
+        n3.kill_daemon();
+        n3.start_with_criu("/tmp/own/criu");
+    }
+    let job = Moving::begin(&cluster, "echo >ready; until test -e enough; do sleep 0.05; done");
+    job.migrate("n3");
+    assert!(job.end().status.success());
+}
+
 /// What openMosix was first tried with.
 #[test]
 fn the_founding_experiments_come_out_equal_wherever_they_ran() {

@@ -1,5 +1,6 @@
 //! Jobs with large memories, which follow when they run at their new node already.
 
+use std::path::Path;
 use std::time::Duration;
 
 use mfs_tests::{Cluster, Node, Setup, eventually, pause};
@@ -78,12 +79,14 @@ fn nothing_is_left(cluster: &Cluster, nodes: &[u32]) {
 /// Lets only some of what CRIU is called for fail on a node.
 pub(super) fn start_with_failing_criu(node: Node<'_>, case: &str) {
     let real = mfs_tests::criu();
+    // Beside it: of /tmp, a restore sees only the directory that its CRIU lies in.
+    let failing = Path::new("/").join(&real).with_file_name("failing").display().to_string();
     node.run(&format!(
-        "printf '%s\\n' '#!/bin/sh' 'case $1 in {case}; esac' 'exec {} \"$@\"' >/criu && chmod 755 /criu",
+        "printf '%s\\n' '#!/bin/sh' 'case $1 in {case}; esac' 'exec {} \"$@\"' >{failing} && chmod 755 {failing}",
         real.display()
     ));
     node.kill_daemon();
-    node.start_with_criu("/criu");
+    node.start_with_criu(&failing);
 }
 
 #[test]

@@ -62,11 +62,11 @@ pub(super) struct Prepared {
 
 /// Mounts below the scratch directory, in this namespace alone, what CRIU is not to make from images.
 pub(super) fn prepare(brought: &Restore) -> Result<Prepared, Refusal> {
-    let Restore { view, cluster, scratch, images, .. } = brought;
+    let Restore { view, cluster, scratch, images, criu, .. } = brought;
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)
         .or_refuse("part from the machine's mounts")?;
     let copies = [part(view)?, part(cluster)?];
-    protect(images, scratch)?;
+    protect(images, scratch, criu)?;
     let plain = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount("tmpfs", scratch, "tmpfs", plain, None).or_refuse("have a place for its mounts")?;
     let [root, cluster, devices] = ["view", "mfs", "dev"].map(|name| scratch.join(name));
@@ -90,7 +90,7 @@ pub(super) fn prepare(brought: &Restore) -> Result<Prepared, Refusal> {
 
 /// Has nothing of this machine changed in this namespace but the images and what is mounted on the scratch directory. A
 /// link in the tree of the home, which its users make, can lead CRIU to files of this machine, and it is root.
-fn protect(images: &Path, scratch: &Path) -> Result<(), Refusal> {
+fn protect(images: &Path, scratch: &Path, criu: &Path) -> Result<(), Refusal> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let copy = |place: &Path| open_tree(CWD, place, flags).or_refuse("keep its images");
     // By /proc CRIU gives processes what they have; what it would open there is looked at later (`opened`).
@@ -98,6 +98,9 @@ fn protect(images: &Path, scratch: &Path) -> Result<(), Refusal> {
     let root = open_tree(CWD, "/", OpenTreeFlags::OPEN_TREE_CLOEXEC);
     let root = root.or_refuse("protect this machine")?;
     sys::protect(&root).or_refuse("protect this machine")?;
+    // A private CRIU may lie below /tmp, with its libraries. Copied now, it is protected, too.
+    let private = criu.ancestors().skip(1).find(|above| above.parent() == Some(Path::new("/tmp")));
+    let kept = private.map(|place| (copy(place), place)).into_iter().chain(kept);
     // CRIU puts mounts together there.
     let plain = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount("tmpfs", "/tmp", "tmpfs", plain, Some(c"mode=700")).or_refuse("protect this machine")?;
