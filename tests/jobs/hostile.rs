@@ -67,14 +67,14 @@ exec(open("/change.py").read())
 /// Has a node change the images that it makes of jobs from now on.
 fn make_hostile(node: Node<'_>) {
     let real = mfs_tests::criu();
-    let real = real.display();
+    let (real, other) = (real.display(), super::post_copy::other_criu(node));
     node.run(&format!("cat >/forger.py <<'EOF'\n{FORGER}\nEOF"));
     node.run(&format!(
         "printf '%s\\n' '#!/bin/sh -p' 'test \"$1\" = dump || exec {real} \"$@\"' \
-         '{real} \"$@\" && python3 /forger.py \"$@\" 2>/forger.log' >/criu && chmod 755 /criu && : >/change.py"
+         '{real} \"$@\" && python3 /forger.py \"$@\" 2>/forger.log' >{other} && chmod 755 {other} && : >/change.py"
     ));
     node.kill_daemon();
-    node.start_with_criu("/criu");
+    node.start_with_criu(&other);
 }
 
 fn begin<'a>(cluster: &'a Cluster, line: &str) -> Moving<'a> {

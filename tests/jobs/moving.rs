@@ -6,7 +6,7 @@ use std::time::Duration;
 use mfs_tests::{Cluster, Node, Setup, eventually};
 
 use super::checkpoint::SPEAKERS;
-use super::post_copy::start_with_failing_criu;
+use super::post_copy::{other_criu, start_with_failing_criu};
 use super::{jobs, text};
 
 pub(super) const LONG: Duration = Duration::from_secs(60);
@@ -280,7 +280,8 @@ fn criu_is_found_when_it_is_installed_without_a_restart() {
     let cluster = Setup::nodes(3).up();
     let (n1, n3) = (cluster.node(1), cluster.node(3));
     n3.kill_daemon();
-    n3.start_with_criu("/criu");
+    let other = other_criu(n3);
+    n3.start_with_criu(&other);
     let line = "echo >/data/ready; while ! test -e /data/enough; do sleep 0.05; done; exit 3";
     let job = Moving::begin(&cluster, line);
     let refused = n1.refused(&format!("timeout 60 mfs migrate {} n3", job.id));
@@ -289,7 +290,7 @@ fn criu_is_found_when_it_is_installed_without_a_restart() {
     assert!(!refused.contains("restart"), "{refused}");
     let real = mfs_tests::criu();
     n3.run(&format!(
-        "printf '%s\\n' '#!/bin/sh' 'exec {} \"$@\"' >/criu && chmod 755 /criu",
+        "printf '%s\\n' '#!/bin/sh' 'exec {} \"$@\"' >{other} && chmod 755 {other}",
         real.display()
     ));
     job.migrate("n3");

@@ -79,14 +79,21 @@ fn nothing_is_left(cluster: &Cluster, nodes: &[u32]) {
 /// Lets only some of what CRIU is called for fail on a node.
 pub(super) fn start_with_failing_criu(node: Node<'_>, case: &str) {
     let real = mfs_tests::criu();
-    // Beside it: of /tmp, a restore sees only the directory that its CRIU lies in.
-    let failing = Path::new("/").join(&real).with_file_name("failing").display().to_string();
+    let failing = other_criu(node);
     node.run(&format!(
         "printf '%s\\n' '#!/bin/sh' 'case $1 in {case}; esac' 'exec {} \"$@\"' >{failing} && chmod 755 {failing}",
         real.display()
     ));
     node.kill_daemon();
     node.start_with_criu(&failing);
+}
+
+/// Where a node may have a script in the place of CRIU. Beside the real one: of /tmp, a restore sees only the directory that
+/// its CRIU lies in.
+pub(super) fn other_criu(node: Node<'_>) -> String {
+    let directory = Path::new("/").join(mfs_tests::criu()).with_file_name("other");
+    node.run(&format!("mkdir -p {}", directory.display()));
+    format!("{}/criu", directory.display())
 }
 
 #[test]
