@@ -211,6 +211,18 @@ impl Loads {
         speed
     }
 
+    /// Measures some more times, and keeps the fastest. A daemon starts when all else does, and a processor that shares its
+    /// core just then seems a quarter slower than its equals: it would be given fewer jobs for good.
+    async fn measure_again(loads: Weak<Self>) {
+        for pause in speed::pauses() {
+            tokio::time::sleep(pause).await;
+            let Some(loads) = loads.upgrade() else { return };
+            let again = tokio::task::spawn_blocking(speed::measure).await.ok();
+            let mut measured = loads.measured.lock();
+            *measured = again.max(*measured);
+        }
+    }
+
     fn speed(&self) -> Speed {
         let measured = *self.measured.lock();
         self.wishes().speed.or(measured).unwrap_or(Speed::YARDSTICK)
@@ -222,6 +234,7 @@ impl Loads {
 impl Teller {
     async fn run(mut self) {
         self.loads.measure_speed().await;
+        tokio::spawn(Loads::measure_again(Arc::downgrade(&self.loads)));
         let mut wishes = self.loads.wishes.subscribe();
         let mut sampler = Box::new(Sampler::begin());
         let mut measured = Measured::default();

@@ -37,6 +37,11 @@ pub(super) fn measure() -> Speed {
     Speed::nearest(best.saturating_mul(yardstick) / ROUNDS_PER_SECOND)
 }
 
+/// The pauses before further measurements: each twice the one before, some three minutes in all.
+pub(super) fn pauses() -> impl Iterator<Item = Duration> {
+    (0..11).map(|doubled| Duration::from_millis(100 << doubled))
+}
+
 /// Rounds per second.
 fn one_try(table: &[u64]) -> u64 {
     let began = processor_time();
