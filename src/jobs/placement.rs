@@ -46,8 +46,7 @@ pub struct Placed {
 /// A node with less memory than this is not chosen while another has more: it would begin to swap.
 const ENOUGH_MEMORY: u64 = 64 << 20;
 
-/// The home counts for an eighth more than it is: what has to go over the network elsewhere costs more than that, and
-/// two measurements of the speed of equal machines differ by a few parts in a hundred.
+/// The home counts for an eighth more than it is: what has to go over the network elsewhere costs more than that.
 const HOME_PREFERENCE: f64 = 1.125;
 
 /// A node that is nearly as good as the best is as good.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Known, Load};
+use super::{Known, Load, NodeFlags, Speed};
 use crate::membership::{MemberState, Tag, View};
 use crate::types::{NodeId, NodeName};
 
@@ -31,6 +31,9 @@ pub struct NodeLoad {
     /// It answers; else it did not lately.
     pub alive: bool,
 }
+
+/// By which factor measurements of equal processors differ: their clocks follow what the other cores do.
+const SPEED_NOISE: f64 = 1.25;
 
 // === impl ClusterLoad ===
 
@@ -87,6 +90,17 @@ impl ClusterLoad {
             .iter()
             .filter(move |node| node.tag == me || node.alive && node.age <= super::FRESH)
     }
+
+    /// The speed that this node tells if it has `measured` that: the highest of the others that is within the noise of
+    /// measuring. So equal machines come to tell one speed, get equal shares, and no job moves between them for nothing.
+    pub fn speed_of_equals(&self, measured: Speed) -> Speed {
+        let most = f64::from(measured.units()) * SPEED_NOISE;
+        self.fresh()
+            .filter(|node| node.tag != self.me && !node.load.flags.contains(NodeFlags::SPEED_SET))
+            .map(|node| node.load.speed)
+            .filter(|speed| f64::from(speed.units()) <= most)
+            .fold(measured, Speed::max)
+    }
 }
 
 #[cfg(test)]
@@ -106,6 +120,31 @@ mod tests {
             incarnation: 1,
             version: String::new(),
         }
+    }
+
+    /// What nodes that have measured so tell after some seconds; the last has these flags.
+    fn told(measured: [u64; 4], last: NodeFlags) -> [u32; 4] {
+        let measured = measured.map(Speed::nearest);
+        let mut nodes = [1, 2, 3, 4].map(|n| {
+            let Member { id, name, .. } = member(n, MemberState::Alive);
+            let flags = if n == 4 { last } else { NodeFlags::empty() };
+            let load = Load { speed: measured[usize::from(n - 1)], flags, ..record(n, 1).load };
+            NodeLoad { tag: Tag::of(id), id, name, load, age: Duration::ZERO, alive: true }
+        });
+        for at in (0..4).cycle().take(20) {
+            let known = ClusterLoad::new(nodes[at].tag, nodes.clone());
+            nodes[at].load.speed = known.speed_of_equals(measured[at]);
+        }
+        nodes.map(|node| node.load.speed.units())
+    }
+
+    #[test]
+    fn equal_machines_tell_one_speed_and_unequal_ones_do_not() {
+        let none = NodeFlags::empty();
+        assert_eq!(told([100, 120, 97, 111], none), [120; 4]);
+        assert_eq!(told([100, 110, 200, 190], none), [110, 110, 200, 200]);
+        assert_eq!(told([100, 120, 144, 172], none), [100, 120, 172, 172], "steps do not add up");
+        assert_eq!(told([100, 105, 97, 115], NodeFlags::SPEED_SET), [105, 105, 105, 115]);
     }
 
     #[test]

@@ -91,6 +91,8 @@ bitflags! {
         const STAY = 1 << 3;
         /// It does not tell its load. Seen on the node itself alone, as it tells nobody.
         const QUIET = 1 << 4;
+        /// Its speed is what its administrator says, and no measurement.
+        const SPEED_SET = 1 << 5;
     }
 }
 
@@ -158,6 +160,7 @@ impl NodeFlags {
             (Self::GUESTS_GO, "guests-go"),
             (Self::STAY, "stay"),
             (Self::QUIET, "quiet"),
+            (Self::SPEED_SET, "speed-set"),
         ];
         words.into_iter().filter(move |(flag, _)| self.contains(*flag)).map(|(_, word)| word)
     }
@@ -186,6 +189,6 @@ mod tests {
     fn flags_have_words() {
         let flags = NodeFlags::STAY | NodeFlags::BLOCKED;
         assert_eq!(flags.words().collect::<Vec<_>>(), ["blocked", "stay"]);
-        assert_eq!(NodeFlags::all().words().count(), 5);
+        assert_eq!(NodeFlags::all().words().count(), 6);
     }
 }

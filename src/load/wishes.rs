@@ -51,6 +51,7 @@ impl Wishes {
         let mut flags = NodeFlags::empty();
         flags.set(NodeFlags::STAY, self.stay);
         flags.set(NodeFlags::QUIET, self.quiet);
+        flags.set(NodeFlags::SPEED_SET, self.speed.is_some());
         flags.set(NodeFlags::WHEN_IDLE, self.lending == Lending::WhenIdle);
         let busy = self.lending == Lending::WhenIdle && !idle;
         flags.set(NodeFlags::BLOCKED, busy || self.lending == Lending::Never);

@@ -211,20 +211,9 @@ impl Loads {
         speed
     }
 
-    /// Measures some more times, and keeps the fastest. A daemon starts when all else does, and a processor that shares its
-    /// core just then seems a quarter slower than its equals: it would be given fewer jobs for good.
-    async fn measure_again(loads: Weak<Self>) {
-        for pause in speed::pauses() {
-            tokio::time::sleep(pause).await;
-            let Some(loads) = loads.upgrade() else { return };
-            let again = tokio::task::spawn_blocking(speed::measure).await.ok();
-            let mut measured = loads.measured.lock();
-            *measured = again.max(*measured);
-        }
-    }
-
     fn speed(&self) -> Speed {
         let measured = *self.measured.lock();
+        let measured = measured.map(|speed| self.snapshot().cluster.speed_of_equals(speed));
         self.wishes().speed.or(measured).unwrap_or(Speed::YARDSTICK)
     }
 }
@@ -234,7 +223,6 @@ impl Loads {
 impl Teller {
     async fn run(mut self) {
         self.loads.measure_speed().await;
-        tokio::spawn(Loads::measure_again(Arc::downgrade(&self.loads)));
         let mut wishes = self.loads.wishes.subscribe();
         let mut sampler = Box::new(Sampler::begin());
         let mut measured = Measured::default();

@@ -3,6 +3,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
+use mfs::clock;
 use mfs::load::Speed;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -11,17 +12,15 @@ use rustix::time::{ClockId, clock_gettime};
 /// without, all nodes seem slower alike.
 const ROUNDS_PER_SECOND: u64 = 100_000_000;
 
-/// Rounds between two looks at the clock: a millisecond or two.
-const ROUNDS: u32 = 200_000;
+/// Rounds of one try: some 50 µs, so that most tries are not interrupted. What a hypervisor takes from a longer one no
+/// clock of this machine leaves out.
+const ROUNDS: u32 = 10_000;
 
-/// For how long one try measures. Short enough for a start, long enough for a processor to reach its speed.
-const TRY: Duration = Duration::from_millis(10);
+/// For how long it is tried. Short enough for a start, long enough for a processor to reach its speed.
+const TRYING: Duration = Duration::from_millis(30);
 
-/// Tries; the fastest counts, as everything that disturbs one makes it slower.
-const TRIES: u32 = 3;
-
-/// Words of the table that the loop walks: 32 KiB, the data cache of about every processor.
-const WORDS: usize = 4_096;
+/// Words of the table that the loop walks: so few that the other thread of a core does not push them out of its cache.
+const WORDS: usize = 64;
 
 /// Measures; takes some 30 ms of this thread. Waiting for a processor does not count, so a busy node
 /// measures itself as fast as an idle one.
@@ -32,20 +31,18 @@ pub(super) fn measure() -> Speed {
         state = turn(state, 0);
         *word = state;
     }
-    let best = (0..TRIES).map(|_| one_try(&table)).max().unwrap_or(0);
+    let (end, mut best) = (processor_time() + TRYING, 0);
+    while processor_time() < end {
+        // Everything that disturbs a try makes it slower.
+        best = best.max(one_try(&table));
+    }
     let yardstick = u64::from(Speed::YARDSTICK.units());
     Speed::nearest(best.saturating_mul(yardstick) / ROUNDS_PER_SECOND)
 }
 
-/// The pauses before further measurements: each twice the one before, some three minutes in all.
-pub(super) fn pauses() -> impl Iterator<Item = Duration> {
-    (0..11).map(|doubled| Duration::from_millis(100 << doubled))
-}
-
 /// Rounds per second.
 fn one_try(table: &[u64]) -> u64 {
-    let began = processor_time();
-    let mut rounds = 0_u64;
+    let (began, mut rounds) = (clock::now(), 0_u64);
     loop {
         let mut state = black_box(rounds);
         for _ in 0..ROUNDS {
@@ -54,8 +51,9 @@ fn one_try(table: &[u64]) -> u64 {
         }
         black_box(state);
         rounds += u64::from(ROUNDS);
-        let taken = processor_time().saturating_sub(began);
-        if taken >= TRY {
+        // A coarse clock has not moved yet.
+        let taken = clock::now().saturating_duration_since(began);
+        if !taken.is_zero() {
             return (rounds as f64 / taken.as_secs_f64()) as u64;
         }
     }
