@@ -266,3 +266,30 @@ fn a_strict_home_lets_remember_only_what_local_processes_wait_for() {
     }
     n1.run("ls -lR /mfs/n2/data && rm -r /mfs/n2/data/[012]");
 }
+
+/// A home grants only so many leases, and a mount may be in use for months.
+#[test]
+fn leases_on_what_was_removed_are_given_back() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let leases = || {
+        n1.run("ls /mfs/n2/data"); // those of a mount that is not used lapse anyway
+        n2.daemon_figures()["mfs_server_leases"].as_u64().expect("a count")
+    };
+    n1.run("mkdir /mfs/n2/data/d && cd /mfs/n2/data/d && touch $(seq 200) && mkdir $(seq 201 400)");
+    eventually("they are leased", LONG, || leases() > 300);
+    n1.run("rm -r /mfs/n2/data/d");
+    eventually("they are given back", LONG, || leases() < 100);
+}
+
+#[test]
+fn old_files_make_room_for_new_ones() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("echo 400 >/run/marks && mount --bind /run/marks /proc/sys/fs/fanotify/max_user_marks");
+    n2.configure("");
+    n2.run("cd /data && mkdir old new && touch $(seq -f old/%g 300) $(seq -f new/%g 10)");
+    let asks = |directory| requests_of(n1, directory, "stat *; stat *", "stat *");
+    assert!(asks("/mfs/n2/data/old") >= 100, "there is room for 200");
+    eventually("the new ones are remembered", LONG, || asks("/mfs/n2/data/new") == 0);
+}

@@ -154,6 +154,7 @@ impl MountedFs {
         answer.result.map_err(|errno| self.gone(place, errno))?;
         if let Some((_, file)) = removed {
             cache.has_renamed(file, (place.home, name), None);
+            cache.has_removed(since_boot(), file);
         }
         self.touch_root(request, place);
         Ok(())

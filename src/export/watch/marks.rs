@@ -48,6 +48,12 @@ pub(super) struct Idle {
     used: u64,
 }
 
+/// Room is made when less than one in so many marks is left.
+const RESERVE: usize = 8;
+
+/// Most files that make room at a time: whoever remembers them has seconds to forget them all.
+const MOST_EVICTED: usize = 2_048;
+
 // === impl Marks ===
 
 impl Marks {
@@ -146,6 +152,23 @@ impl Marks {
             .collect()
     }
 
+    /// The files that are to make room for others, if that is scarce: those that were asked for longest ago. They are the
+    /// youngest from now on, should they have to stay.
+    pub(super) fn evict(&mut self) -> Vec<InodeNo> {
+        let surplus = self.files.len().saturating_sub(self.most - self.most / RESERVE);
+        if surplus == 0 {
+            return Vec::new();
+        }
+        let count = surplus.min(MOST_EVICTED);
+        let mut files: Vec<_> = self.files.iter_mut().collect();
+        files.select_nth_unstable_by_key(count - 1, |(_, mark)| mark.used);
+        let renew = |(ino, mark): (&InodeNo, &mut FileMark)| {
+            mark.used = self.now;
+            *ino
+        };
+        files.into_iter().take(count).map(renew).collect()
+    }
+
     /// Forgets the mark of a file, unless a reading has used it since it was idle.
     pub(super) fn remove_idle(&mut self, idle: &Idle) -> bool {
         let unused = self.files.get(&idle.ino).is_some_and(|mark| mark.used == idle.used);
@@ -191,6 +214,20 @@ mod tests {
         let mut idle: Vec<_> = marks.idle_files().iter().map(|idle| idle.ino.get()).collect();
         idle.sort_unstable();
         idle
+    }
+
+    #[test]
+    fn the_oldest_make_room_when_it_is_scarce() {
+        let mut marks = Marks::new(8);
+        for number in 1..=8 {
+            assert_eq!(marks.evict(), []);
+            let began = marks.begin();
+            marks.add_file(ino(number), file(), began);
+            marks.use_file(ino(1), began);
+            marks.end(began);
+        }
+        assert_eq!(marks.evict(), [ino(2)]);
+        assert_eq!(marks.evict(), [ino(3)], "that one has had to stay");
     }
 
     #[test]

@@ -98,6 +98,9 @@ pub trait Interest: Send + Sync {
 
     /// Whether changes of any file matter.
     fn in_anything(&self) -> bool;
+
+    /// Room is needed to watch others than these. They are watched for as long as they matter.
+    fn give_up(&self, files: &[InodeNo]);
 }
 
 /// The watch over a tree, if there is one.
@@ -215,6 +218,10 @@ impl Export {
                 }
                 Err(_) => {} // it is tried again
             }
+        }
+        let evicted = watcher.marks().lock().evict();
+        if !evicted.is_empty() {
+            interest.give_up(&evicted);
         }
         watcher.marks().lock().len()
     }

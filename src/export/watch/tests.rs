@@ -38,6 +38,10 @@ impl Interest for Wanted {
     fn in_anything(&self) -> bool {
         !self.0.is_empty()
     }
+
+    fn give_up(&self, files: &[InodeNo]) {
+        panic!("there is room for {files:?}");
+    }
 }
 
 fn name(name: &str) -> FileName {

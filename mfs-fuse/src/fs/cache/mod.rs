@@ -19,6 +19,7 @@ mod node;
 mod pattern;
 mod proofs;
 mod room;
+mod spare;
 mod squashed;
 #[cfg(test)]
 mod tests;
@@ -201,11 +202,11 @@ impl Cache {
                 self.pages.lost(id);
             }
             node.look(now);
-            let idle = node.idle_names(now);
+            let mut idle = node.take_spare(now);
+            idle.extend(node.idle_names(now).into_iter().map(|home| (home, Leases::WRITE_BEHIND)));
             let Some(returns) = self.returns_of(id) else { continue };
             for idle in idle.chunks(MAX_LEASED) {
-                let files = idle.iter().map(|home| (*home, Leases::WRITE_BEHIND));
-                returns.give_back(0, files.collect());
+                returns.give_back(0, idle.to_vec());
             }
         }
     }

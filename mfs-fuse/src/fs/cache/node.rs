@@ -72,6 +72,8 @@ pub(super) struct Inner {
     pub(super) kept_names: HashMap<InodeNo, (FileId, Duration)>,
     /// How often names were looked up in vain here, by directory.
     missed: HashMap<InodeNo, Missed>,
+    /// The files whose leases may be of no more use.
+    pub(super) spare: Vec<InodeNo>,
 }
 
 /// What the kernel still believes of that which is asked back.
@@ -313,6 +315,7 @@ impl NodeCache {
             let ino = inner.memory.evict()?;
             let all = Leases::ATTRIBUTES | Leases::DIRECTORY | Leases::HANDLE | Leases::PLACE;
             inner.holder.release(ino, all);
+            inner.spare.push(ino);
             Some(inner.lent.take(ino))
         });
         let is_any = evicted.is_some();

@@ -325,6 +325,11 @@ impl Interest for Coherence {
         let inner = self.inner.lock();
         !inner.grantor.is_empty() || !inner.lengths.is_empty() || !self.writers.is_empty()
     }
+
+    fn give_up(&self, files: &[InodeNo]) {
+        let all = Leases::CONTENTS | Leases::PLACE;
+        self.step(Event::Noticed(files.iter().map(|ino| (*ino, all)).collect()));
+    }
 }
 
 // === impl Inner ===
