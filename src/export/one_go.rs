@@ -53,10 +53,11 @@ pub(super) fn opened(id: &FileId) -> Option<Opened> {
     })
 }
 
-/// Keeps a file until the operation is over.
+/// Keeps a file until the operation is over, or takes up others: a listing looks at one after the other, several times each.
 pub(super) fn keep(id: &FileId, file: &Opened) {
     OPENED.with_borrow_mut(|opened| {
-        if let Some(opened) = opened.as_mut().filter(|opened| opened.len() < MOST) {
+        if let Some(opened) = opened {
+            opened.truncate(MOST - 1);
             opened.push((id.clone(), file.clone()));
         }
     });

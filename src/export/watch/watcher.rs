@@ -311,7 +311,9 @@ impl Watcher {
                 if ready[2] || !self.is_busy() {
                     (self.wake.lock())();
                 }
-                self.gather();
+                self.pause(GATHERING);
+                // Each request would wake this thread for nothing.
+                while self.is_busy() && self.pause(BUSY) {}
             }
         }
     }
@@ -321,10 +323,11 @@ impl Watcher {
         u128::from(since) <= BUSY.as_millis()
     }
 
-    fn gather(&self) {
+    /// Sleeps, whatever changes meanwhile; `false` if somebody has knocked.
+    fn pause(&self, time: Duration) -> bool {
         let mut fds = [PollFd::new(&self.knock, PollFlags::IN)];
-        let time = Timespec { tv_sec: 0, tv_nsec: GATHERING.as_nanos() as i64 };
-        let _ = poll(&mut fds, Some(&time)); // interrupted, it is shorter
+        let time = Timespec { tv_sec: 0, tv_nsec: time.subsec_nanos().into() };
+        poll(&mut fds, Some(&time)) == Ok(0)
     }
 
     fn serve_requests(&self) {
