@@ -19,6 +19,7 @@ cases! {
         an_archive_is_unpacked_by_two_messages_for_each_file,
         what_was_made_is_looked_at_moved_and_removed_by_one_message_each,
         many_files_are_looked_at_by_few_messages,
+        a_large_directory_is_listed_ahead_once,
         a_thousand_files_are_listed_by_two_messages,
         a_large_directory_is_listed_by_a_message_for_each_thousand_files,
         a_second_stat_sends_no_message,
@@ -250,6 +251,16 @@ fn many_files_are_looked_at_by_few_messages(two: &Two<'_>) {
     let line = "for n in $(seq 500); do test -e f$n || echo $n is missing; done";
     let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), ""));
     assert!(sent.values().sum::<u64>() <= 30, "500 files took {sent:?}");
+}
+
+/// In parts, as more and more of its names are looked up; together they are its listing.
+fn a_large_directory_is_listed_ahead_once(two: &Two<'_>) {
+    let (home, directory) = two.home();
+    home.run(&format!("cd {} && seq 3000 | xargs touch", directory.display()));
+    let quiet = Quiet::mount(two);
+    let line = "stat $(seq 500) >/dev/null && ls | sort -u | wc -l";
+    let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), "3000"));
+    assert_eq!(sent.get("ReadDir"), Some(&3), "{sent:?}");
 }
 
 /// And a third when it is closed, which nobody waits for.

@@ -7,15 +7,18 @@
 //!
 //! Of the own node (dfsa=1), too, only mfsd says when something changes. So what is read of it again and again is listed
 //! there, as if it were another node's. But nobody depends on it: without mfsd the files are used as before.
+//!
+//! Lock order: `Unfinished` is a leaf.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
-use mfs::types::{Access, Errno, InodeNo, NodeId, OpenFlags, op};
+use mfs::sync::Mutex;
+use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, OpenFlags, op};
 
 use super::backing::Backing;
-use super::handle_map::{Fetched, OpenFile, Opener};
+use super::handle_map::{Fetched, Listed, OpenFile, Opener};
 use super::listing::LISTING_STRETCH;
 use super::process::Asker;
 use super::{MountedFs, Place, Request};
@@ -43,6 +46,10 @@ pub(super) struct Missed {
     /// When it was listed to its end.
     listed: Option<Duration>,
 }
+
+/// The directory that was listed last, if that was only in part: the next time it goes on from there.
+#[derive(Debug, Default)]
+pub(super) struct Unfinished(Mutex<Option<(NodeId, FileId, Listed)>>);
 
 // === impl Missed ===
 
@@ -159,28 +166,33 @@ impl MountedFs {
         let numbers = (place.node, place.home, ino);
         let opener = Opener::AtHome(request.caller.clone(), number.into());
         let open = OpenFile::new(numbers, backing, access, opener, None);
-        if self.fetch_ahead(request.asker, &open, entries).await {
-            self.cache.node(place.node).has_listed(since_boot(), place.home);
-        }
+        self.fetch_ahead(request.asker, place, &open, entries).await;
         if let Err(error) = open.backing.call(&origin, op::Release { open: number }).await {
             tracing::debug!(%error, "a directory that was listed ahead could not be released");
         }
         true
     }
 
-    /// Fetches so many entries of an open directory; whether these were all.
-    async fn fetch_ahead(&self, asker: Asker, open: &OpenFile, entries: u32) -> bool {
-        let mut listed = open.listing.lock().await;
-        let mut after = 0;
+    /// Fetches so many more entries of an open directory.
+    async fn fetch_ahead(&self, asker: Asker, place: &Place, open: &OpenFile, entries: u32) {
+        let cache = self.cache.node(place.node);
+        let is_same =
+            |(node, file, _): &mut (_, _, _)| (&*node, &*file) == (&place.node, &place.file);
+        let before = self.unfinished.0.lock().take_if(is_same).map(|(_, _, listed)| listed);
+        let is_true = |listed: &Listed| {
+            listed.collecting.as_ref().is_some_and(|so_far| cache.has_still(place.home, so_far))
+        };
+        let mut listed = before.filter(is_true).unwrap_or_default();
         for _ in 0..entries.div_ceil(LISTING_STRETCH) {
+            let after = listed.fetched.as_ref().and_then(Fetched::last).unwrap_or(0);
             if self.fetch(open, asker, after, &mut listed).await.is_err() {
-                return false;
+                return;
             }
-            let last = listed.fetched.as_ref().filter(|fetched| !fetched.end);
-            let Some(last) = last.and_then(Fetched::last) else { return true };
-            after = last;
+            if listed.fetched.as_ref().is_none_or(|fetched| fetched.end) {
+                return cache.has_listed(since_boot(), place.home);
+            }
         }
-        false
+        *self.unfinished.0.lock() = Some((place.node, place.file.clone(), listed));
     }
 }
 

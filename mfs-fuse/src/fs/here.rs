@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use super::backing::Backing;
 use super::cache::{NodeCache, Openings};
+use super::flights::Flight;
 use super::growing::Following;
 use super::handle_map::{Fh, Handle, HandleMap, Leaving, OpenFile, OpenedHere, Opener};
 use super::inode_map::Subject;
@@ -75,6 +76,26 @@ impl MountedFs {
                 .cache
                 .node(place.node)
                 .opens_briefly(since_boot(), place.home, |attr| is_allowed(attr, asker, runs))
+    }
+
+    /// Opens a file here, for reading, that another is just opening at its home. Else its home is to be asked, for which
+    /// others wait if there is a flight.
+    pub(super) async fn open_after_other(
+        self: &Arc<Self>,
+        asker: Asker,
+        ino: InodeNo,
+        place: &Place,
+        flags: OpenFlags,
+    ) -> Result<Opened, Option<Flight<'_>>> {
+        let attr = self.cache.node(place.node).attr_if_held(since_boot(), place.home);
+        let is_leased = attr.is_some_and(|attr| attr.kind == FileKind::Regular);
+        if !is_leased || matches!(place.backing, Backing::Local(_)) {
+            return Err(None);
+        }
+        match self.flights.begin((place.node, place.home)).await {
+            None => self.open_closed(asker, ino, flags).await.ok_or(None),
+            flight => Err(flight),
+        }
     }
 
     /// Opens a file here that its home has closed again; `None` if that is not allowed any more.

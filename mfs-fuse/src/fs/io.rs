@@ -97,6 +97,10 @@ impl MountedFs {
         } else if access.writes() {
             return self.open_to_write(request, ino, place, call).await;
         } else {
+            let _flight = match self.open_after_other(request.asker, ino, &place, flags).await {
+                Ok(here) => return Ok(here),
+                Err(flight) => flight,
+            };
             let cache = self.cache.node(place.node);
             let stamp = cache.stamp();
             let brief = self.opens_briefly(request.asker, &place, flags);

@@ -76,6 +76,11 @@ impl MountedFs {
             Handle::Open(open) => {
                 let mut listed = open.listing.lock().await;
                 let mut is_known = self.go_on(open, asker, &mut listed, from, &mut page);
+                let mut flight = None;
+                if !is_known && from == 0 && self.cache.node(open.node).is_granting() {
+                    flight = self.flights.begin((open.node, open.home)).await;
+                    is_known = self.go_on(open, asker, &mut listed, from, &mut page);
+                }
                 if !is_known && from == 0 && self.lists_at_server(open, asker).await {
                     is_known = self.go_on(open, asker, &mut listed, from, &mut page);
                 }
@@ -84,6 +89,7 @@ impl MountedFs {
                     self.fetch_next(&handle, asker, &mut listed);
                     self.go_on(open, asker, &mut listed, from, &mut page);
                 }
+                drop(flight);
             }
         }
         Ok(page)

@@ -17,6 +17,7 @@ mod bound;
 mod busy;
 pub mod cache;
 mod direct;
+mod flights;
 mod forgotten;
 mod found;
 mod glance;
@@ -70,10 +71,12 @@ pub use self::known::Believed;
 pub use self::listing::Page;
 pub use self::moved::NameCache;
 
+use self::ahead::Unfinished;
 use self::backing::{Backing, Origin};
 use self::backlog::Backlog;
 use self::bound::Bound;
 use self::cache::{Cache, Changing, Reached};
+use self::flights::Flights;
 use self::forgotten::Forgotten;
 use self::handle_map::HandleMap;
 use self::home_open::Openings;
@@ -106,6 +109,8 @@ pub struct MountedFs {
     misses: Misses,
     forgotten: Forgotten,
     openings: Openings,
+    flights: Flights,
+    unfinished: Unfinished,
     moves: Moves,
     points: Points,
     bound: Bound,
@@ -185,6 +190,8 @@ impl MountedFs {
             misses: Misses::default(),
             forgotten: Forgotten::default(),
             openings: Openings::default(),
+            flights: Flights::default(),
+            unfinished: Unfinished::default(),
             moves: Moves::default(),
             points: Points::default(),
             bound: Bound::default(),

@@ -177,6 +177,11 @@ impl NodeCache {
         });
     }
 
+    /// Whether what has come of a directory so far is remembered still, and nobody has changed it.
+    pub fn has_still(&self, directory: InodeNo, so_far: &Collecting) -> bool {
+        self.inner.lock().memory.version(directory) == Some(so_far.version)
+    }
+
     /// Attributes of a file may have changed by a reading of this mount's own: its time of access.
     pub fn drop_attr(&self, ino: InodeNo) {
         let lent = self.with(|inner| {

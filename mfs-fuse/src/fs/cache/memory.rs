@@ -223,6 +223,11 @@ impl Memory {
         }
     }
 
+    /// The version of what is known of a directory, as [`Self::add_stretch`] says it.
+    pub(super) fn version(&self, directory: InodeNo) -> Option<u64> {
+        Some(self.files.get(&directory)?.directory.as_ref()?.version)
+    }
+
     /// The whole of a directory.
     pub(super) fn listing(&mut self, directory: InodeNo) -> Option<Arc<Vec<DirEntry>>> {
         self.get(directory)?.directory.as_ref()?.listing.clone()
