@@ -294,14 +294,11 @@ impl LeaseKeeper for Cache {
         }
         let numbers = lent.iter_mut().flat_map(|(_, numbers)| std::mem::take(numbers)).collect();
         let id = recall.id;
-        let names = named.iter().map(|(_, at)| at.known()).collect();
         let cache = self.node(node);
-        let expired = move || {
-            for (file, at) in &named {
-                cache.has_expired(since_boot(), *file, std::slice::from_ref(at));
-            }
+        let expired = move |file, at: &NamedAt| {
+            cache.has_expired(since_boot(), file, std::slice::from_ref(at));
         };
-        self.pages.forget(numbers, names, BUSY, expired, move || {
+        self.pages.forget(numbers, named, expired, move || {
             let Some(returns) = returns else { return };
             returns.give_back(id, lent.iter().map(|(ino, _)| (*ino, Leases::ATTRIBUTES)).collect());
         });
@@ -323,11 +320,6 @@ impl LeaseKeeper for Cache {
         self.node(node).used.swap(false, Relaxed)
     }
 }
-
-/// How long the home waits at most until the kernel looks up the names of a file anew: that waits for whoever changes
-/// their directory through the mount, who may wait for the same elsewhere. What is found by them meanwhile the mount makes
-/// sure of (`fs::found`).
-const BUSY: Duration = Duration::from_millis(20);
 
 /// Gives back the places of directories when the kernel does not follow their names any more.
 fn give_back_places(recall: u64, returns: Returns, followed: Vec<(InodeNo, Duration)>) {

@@ -15,6 +15,7 @@
 //! while the kernel is told.
 
 mod base;
+mod expiry;
 mod file;
 mod telling;
 

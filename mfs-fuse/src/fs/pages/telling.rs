@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mfs::sync::Mutex;
 use mfs::types::{FileName, InodeNo};
 
+use super::expiry::Expiry;
 use super::{Pages, apart};
+use crate::fs::cache::NamedAt;
 
 /// How long the kernel takes, as a rule, until it has a file that it was answered with.
 const TAKING_IN: Duration = Duration::from_micros(50);
@@ -85,15 +86,14 @@ impl Pages {
         numbers
     }
 
-    /// Has the kernel ask for attributes again and look up names, and then does `then`: the second may block, for which it
-    /// waits for `patience`. `expired` is called when the names are looked up for sure.
-    pub fn forget<F: FnOnce() + Send + 'static>(
+    /// Has the kernel ask for attributes again and look up the names of these files, and then does `then`, which does not
+    /// wait for busy directories. `expired` is called for each name when it is looked up for sure.
+    pub fn forget(
         self: &Arc<Self>,
         numbers: Vec<InodeNo>,
-        names: Vec<(InodeNo, FileName)>,
-        patience: Duration,
-        expired: impl FnOnce() + Send + 'static,
-        then: F,
+        names: Vec<(InodeNo, NamedAt)>,
+        expired: impl Fn(InodeNo, &NamedAt) + Send + Sync + 'static,
+        then: impl FnOnce() + Send + 'static,
     ) {
         if names.is_empty() {
             return self.ask_again(numbers, then);
@@ -101,21 +101,11 @@ impl Pages {
         let pages = Arc::clone(self);
         apart(move || {
             pages.insist(numbers);
-            let then = Arc::new(Mutex::new(Some(then)));
-            let late = Arc::clone(&then);
-            let end = |then: &Mutex<Option<_>>| {
-                let then = then.lock().take();
-                then.into_iter().for_each(|then: F| then());
+            let expire = move |(file, at): &(InodeNo, NamedAt)| {
+                pages.expire(&[at.known()]);
+                expired(*file, at);
             };
-            if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-                runtime.spawn(async move {
-                    tokio::time::sleep(patience).await;
-                    end(&late);
-                });
-            }
-            pages.expire(&names);
-            expired();
-            end(&then);
+            Expiry::run(names.into_iter().map(|name| (name.1.parent, name)), expire, then);
         });
     }
 
