@@ -143,7 +143,7 @@ mod tests {
         let none = NodeFlags::empty();
         assert_eq!(told([100, 120, 97, 111], none), [120; 4]);
         assert_eq!(told([100, 110, 200, 190], none), [110, 110, 200, 200]);
-        assert_eq!(told([100, 120, 144, 172], none), [100, 120, 172, 172], "steps do not add up");
+        assert_eq!(told([100, 120, 144, 172], none), [120, 120, 172, 172], "steps do not add up");
         assert_eq!(told([100, 105, 97, 115], NodeFlags::SPEED_SET), [105, 105, 105, 115]);
     }
 

@@ -145,12 +145,12 @@ fn nothing_is_painted_for_no_color_or_into_a_file() {
         "env NO_COLOR=1 mfs nodes",
         "env NO_COLOR=1 mfs foo",
         "env NO_COLOR=1 mfs lab up --name x --bare --nodes 1 --state /nowhere/at:all",
-        "env NO_COLOR=1 timeout 3 mfsd --state /tmp/s --runtime /tmp/r",
+        "env NO_COLOR=1 timeout 3 mfsd --state /run/s --runtime /run/r",
     ] {
         let said = on_a_terminal(n1, words);
         assert!(!said.is_empty() && !said.contains('\u{1b}'), "{words}: {said:?}");
     }
     let said =
-        n1.run("(mfs --help; mfs foo; timeout 3 mfsd --state /tmp/s --runtime /tmp/r) 2>&1; true");
+        n1.run("(mfs --help; mfs foo; timeout 3 mfsd --state /run/s --runtime /run/r) 2>&1; true");
     assert!(said.contains("in no cluster") && !said.contains('\u{1b}'), "{said:?}");
 }
