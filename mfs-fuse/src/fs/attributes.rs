@@ -34,7 +34,7 @@ impl MountedFs {
             Subject::File { node, file, home } => {
                 self.cache.later.settled((node, home)).await;
                 // What was written tells them, too, and so does the directory.
-                let is_told = self.write_kept_for(request.asker, (node, home), None).await?
+                let is_told = self.write_kept_to_look(request.asker, (node, home)).await?
                     || self.lists_around(request, (node, home)).await;
                 if is_told
                     && let Some(attr) = self.cache.node(node).attr_if_held(since_boot(), home)

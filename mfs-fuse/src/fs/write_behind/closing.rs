@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mfs::clock::since_boot;
-use mfs::types::{DataVersion, Errno, Leases};
+use mfs::types::{Access, DataVersion, Errno, Leases};
 
-use super::{Batch, Key, MountedFs, WriteBehind, unless_killed};
+use super::{Batch, File, Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::{Changing, NodeCache};
 use crate::fs::handle_map::Handle;
 use crate::fs::process::Asker;
@@ -24,6 +24,8 @@ pub struct Used {
     /// Its lease was given back then. Several programs may write it one after the other, each a little, as in a shell's
     /// `{ one; another; } > file`; a lease for each would be a message more than it saves.
     returned: AtomicBool,
+    /// What was written through it has been looked at, whenever that was.
+    looked: AtomicBool,
 }
 
 // === impl Used ===
@@ -76,6 +78,30 @@ impl MountedFs {
         Ok(())
     }
 
+    /// Takes home what is kept back of a file whose attributes are asked for. Whether anything was written.
+    ///
+    /// Who only writes a file and then looks at it mostly closes it next, as git(1) does with each that it checks out: so the
+    /// lease goes along. If he writes on, that takes one message, and is not tried again.
+    ///
+    /// # Errors
+    /// EINTR if who waits is killed.
+    pub(in crate::fs) async fn write_kept_to_look(
+        self: &Arc<Self>,
+        asker: Asker,
+        key: Key,
+    ) -> Result<bool, Errno> {
+        let behind = &self.cache.behind;
+        if behind.is_first_look(key, asker)
+            && let Some(turn) = unless_killed(asker, behind.turn(key)).await?
+            && let Some(last) = behind.take_last(key, None, &self.cache.node(key.0))
+        {
+            return Ok(unless_killed(asker, self.send_anyway(key, last, None, turn))
+                .await?
+                .is_ok());
+        }
+        self.write_kept_for(asker, key, None).await
+    }
+
     /// Begins to give the lease back by the next message: no answer grants it before that one has come.
     pub(in crate::fs) fn begin_return(cache: Arc<NodeCache>, key: Key) -> Changing {
         Changing::begin(cache, &[(key.1, Leases::WRITE_BEHIND)])
@@ -85,6 +111,18 @@ impl MountedFs {
 // === impl WriteBehind ===
 
 impl WriteBehind {
+    /// Takes note of a look at what is kept back. Whether it is the first, and by who only writes the file, alone.
+    fn is_first_look(&self, key: Key, asker: Asker) -> bool {
+        let written = |file: &File| Some(Arc::clone(&file.batch.as_ref()?.handle));
+        let handle = self.files.lock().get(&key).and_then(written);
+        let Some(open) = handle.as_deref().and_then(Handle::as_open) else { return false };
+        open.access == Access::Write
+            && open.writer.load(Relaxed) == asker.tid
+            && open.home_open().is_some_and(|home| {
+                !home.is_used_by_others() && !home.used().looked.swap(true, Relaxed)
+            })
+    }
+
     /// Takes out what is written last under the lease, be it nothing if there is a `handle` for that; to be called in the
     /// file's turn. `None` if the lease is not held, or needed: for locks that the home does not know.
     pub(super) fn take_last(
