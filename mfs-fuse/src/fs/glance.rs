@@ -15,7 +15,7 @@ use mfs::types::{Access, Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeI
 
 use super::ahead::Missed;
 use super::backing::Backing;
-use super::handle_map::Leaving;
+use super::handle_map::{Leaving, OpenFile};
 use super::here::plain_caller;
 use super::inode_map::Subject;
 use super::io::{Opened, is_due};
@@ -149,7 +149,10 @@ impl MountedFs {
         let get = Operation::GetAttr(op::GetAttr { file, open });
         if let Subject::File { home, .. } = subject {
             let (now, cache) = (since_boot(), self.cache.node(node));
-            if let Some(at) = cache.believed(now, home).first() {
+            // What is remembered is looked at for its time of access alone, which no listing would spare.
+            if cache.attr_if_held(now, home).is_none()
+                && let Some(at) = cache.believed(now, home).first()
+            {
                 // The usual way lists the directory then.
                 if cache.is_listing_due(at.home) {
                     return None;
@@ -191,6 +194,19 @@ impl MountedFs {
             && is_due(attr)
             && self.handles.is_open(attr.ino)
             && of_this_node()
+    }
+
+    /// A descriptor of a file of this node is closed, through which it may have been read without the mount. What is remembered
+    /// stays if the time of access is seen to be the same, as it always is under `noatime` (mount(8)).
+    pub(super) fn note_own_access(&self, local: &Local, open: &OpenFile) {
+        let known = self.cache.node(open.node).attr_if_held(since_boot(), open.home);
+        let Some(known) = known.filter(is_due) else { return };
+        let seen = self.id_of(open).and_then(|file| {
+            local.glance(&Operation::GetAttr(op::GetAttr { file, open: open.number() }))
+        });
+        if !matches!(seen, Some(Ok(Outcome::Attr(seen))) if seen.atime == known.atime) {
+            self.note_access(open);
+        }
     }
 
     /// A file of this node, and the way to it.

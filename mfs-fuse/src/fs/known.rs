@@ -299,8 +299,8 @@ impl MountedFs {
             };
             return (is_own || is_deferred()) && !self.backlog.has(key);
         }
-        if is_own {
-            self.note_access(open); // it may have been read without the mount
+        if let Backing::Local(local) = &open.backing {
+            self.note_own_access(local, open);
         }
         !self.is_refresh_due(open)
     }

@@ -133,8 +133,8 @@ impl MountedFs {
         rest.map(|rest| page.add(rest)).is_some()
     }
 
-    /// The id that an open directory was reached by.
-    fn id_of(&self, open: &OpenFile) -> Option<FileId> {
+    /// The id that an open file or directory was reached by.
+    pub(super) fn id_of(&self, open: &OpenFile) -> Option<FileId> {
         self.at_home(&self.inodes.find(open.ino)?).map(|(_, file, _)| file)
     }
 
