@@ -60,6 +60,11 @@ impl Default for Missed {
 }
 
 impl Missed {
+    /// How many were.
+    pub(super) const fn names(&self) -> u32 {
+        self.names
+    }
+
     /// Whether [`Self::add`] will say so next time.
     pub(super) const fn is_due(&self) -> bool {
         self.names + 1 >= self.next
@@ -132,6 +137,20 @@ impl MountedFs {
         let listing =
             tokio::spawn(async move { fs.list_at(&request, ino, &at_server, entries).await });
         matches!(tokio::time::timeout(LONGEST, listing).await, Ok(Ok(true)))
+    }
+
+    /// [`Self::list_ahead`] for a name that is not remembered.
+    pub(super) async fn lists_for_name(
+        self: &Arc<Self>,
+        request: &Request,
+        ino: InodeNo,
+        place: &Place,
+    ) -> bool {
+        // A name of this node takes no message.
+        let is_walked = matches!(place.backing, Backing::Remote(_))
+            && self.cache.node(place.node).is_walked(since_boot(), place.home);
+        let add = if is_walked { Missed::add_all } else { Missed::add };
+        self.list_ahead(request, ino, place, add).await
     }
 
     /// Lists the directory in which the kernel has found a file of this node, if that is due. Whether it did.

@@ -47,7 +47,7 @@ impl MountedFs {
                 self.place(&origin, parent, Errno::NotDir).await?
             }
         };
-        if self.list_ahead(request, parent, &place, Missed::add).await
+        if self.lists_for_name(request, parent, &place).await
             && let Some(known) = self.known_entry(request.asker, parent, &name)
         {
             return known;

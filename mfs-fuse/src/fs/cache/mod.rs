@@ -23,6 +23,7 @@ mod spare;
 mod squashed;
 #[cfg(test)]
 mod tests;
+mod walk;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;

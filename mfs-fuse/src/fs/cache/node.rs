@@ -21,6 +21,7 @@ use super::pattern::Plan;
 use super::proofs::Proven;
 use super::room;
 use super::squashed::{Permission, ROOT};
+use super::walk::Walk;
 use crate::fs::ahead::Missed;
 use crate::fs::pages::Pages;
 
@@ -71,7 +72,8 @@ pub(super) struct Inner {
     /// The directories in which changes of names may be kept back, and when that was granted or used last.
     pub(super) kept_names: HashMap<InodeNo, (FileId, Duration)>,
     /// How often names were looked up in vain here, by directory.
-    missed: HashMap<InodeNo, Missed>,
+    pub(super) missed: HashMap<InodeNo, Missed>,
+    pub(super) walk: Walk,
     /// The files whose leases may be of no more use.
     pub(super) spare: Vec<InodeNo>,
 }
