@@ -16,9 +16,11 @@ cases! {
         a_small_file_is_read_by_its_opening,
         a_large_file_is_read_by_a_message_for_each_mebibyte,
         a_file_is_made_written_and_closed_by_two_messages,
+        a_look_before_closing_takes_no_message_of_its_own,
         an_archive_is_unpacked_by_two_messages_for_each_file,
         what_was_made_is_looked_at_moved_and_removed_by_one_message_each,
         many_files_are_looked_at_by_few_messages,
+        a_walk_by_names_lists_small_directories,
         a_large_directory_is_listed_ahead_once,
         a_thousand_files_are_listed_by_two_messages,
         a_large_directory_is_listed_by_a_message_for_each_thousand_files,
@@ -41,6 +43,7 @@ cases! {
         what_is_open_very_often_its_home_knows,
         a_second_readlink_sends_no_message,
         a_second_getfattr_sends_no_message,
+        own_files_are_forgotten_only_if_reading_changes_their_time,
         a_second_look_at_the_own_node_lists_nothing_anew;
 }
 
@@ -216,6 +219,28 @@ fn a_file_is_made_written_and_closed_by_two_messages(two: &Two<'_>) {
     assert!(released < 300, "{released} messages for the closing");
 }
 
+/// As git checks files out. Who writes on after his look has that kept back again.
+fn a_look_before_closing_takes_no_message_of_its_own(two: &Two<'_>) {
+    let quiet = Quiet::mount(two);
+    let written = |(files, looks): (u32, u32)| {
+        let program = format!(
+            "import os
+for n in range({files}):
+    f = os.open(f'{looks}-{{n}}', os.O_WRONLY | os.O_CREAT, 0o644)
+    for look in range({looks}):
+        for _ in range(5): os.write(f, b'x')
+        assert os.fstat(f).st_size == 5 * look + 5
+    os.close(f)"
+        );
+        quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{program}\""))))["Write"]
+    };
+    for files_and_looks in [(100, 1), (1, 100)] {
+        let messages = written(files_and_looks);
+        assert!((100..120).contains(&messages), "{messages} for {files_and_looks:?}");
+    }
+    assert_eq!(two.b.get("100-0").unwrap(), [b'x'; 500]);
+}
+
 /// A new directory is known to be empty, and times, owner and mode go home with what was written.
 fn an_archive_is_unpacked_by_two_messages_for_each_file(two: &Two<'_>) {
     let quiet = Quiet::mount(two);
@@ -251,6 +276,19 @@ fn many_files_are_looked_at_by_few_messages(two: &Two<'_>) {
     let line = "for n in $(seq 500); do test -e f$n || echo $n is missing; done";
     let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), ""));
     assert!(sent.values().sum::<u64>() <= 30, "500 files took {sent:?}");
+}
+
+/// As git goes through its index. Who wants one file of each directory lists none but the one above them.
+fn a_walk_by_names_lists_small_directories(two: &Two<'_>) {
+    let (home, directory) = two.home();
+    let make = "mkdir -p {a,b}/{1..100} && touch {a,b}/{1..100}/{1..8}";
+    home.run(&format!("cd {} && bash -c '{make}'", directory.display()));
+    let quiet = Quiet::mount(two);
+    let look = |names| quiet.sent_by(|| drop(quiet.run(&format!("bash -c 'stat -c %s {names}'"))));
+    let sent = look("a/{1..100}/1");
+    assert!(sent["ReadDir"] < 5, "{sent:?}");
+    let sent = look("b/{1..100}/{1..8}");
+    assert!(sent["Lookup"] < 400, "800 files took {sent:?}");
 }
 
 /// In parts, as more and more of its names are looked up; together they are its listing.
@@ -478,6 +516,26 @@ fn a_second_getfattr_sends_no_message(two: &Two<'_>) {
     two.given("f", b"text");
     two.maker().set_attribute("f", "user.note", b"x").unwrap();
     Quiet::mount(two).silent_again("getfattr --only-values -n user.note f");
+}
+
+/// The kernel reads them without the mount.
+fn own_files_are_forgotten_only_if_reading_changes_their_time(two: &Two<'_>) {
+    let (home, directory) = two.home();
+    let there = |line: &str| home.run(&format!("cd {} && {line}", directory.display()));
+    there(
+        "for way in noatime relatime; do mkdir $way && mount -t tmpfs -o $way disk $way \
+         && seq 100 | split -l 1 - $way/ && touch -d @1000 $way/*; done",
+    );
+    let quiet = Quiet::mount_at(two.home().0, two);
+    let times = |way| quiet.run(&format!("cat {way}/* >/dev/null && stat -c %X {way}/* | sort -u"));
+    let changed = times("relatime");
+    quiet.run("ls noatime && sleep 0.2");
+    let mut kept = Vec::new();
+    let sent = quiet.sent_by(|| kept.extend(["noatime"; 3].map(times)));
+    there("umount -l noatime relatime");
+    assert!(changed.lines().all(|time| time != "1000"), "{changed}");
+    assert_eq!(kept, ["1000"; 3]);
+    assert_eq!(sent.get("ReadDir"), None, "{sent:?}");
 }
 
 /// A mount with dfsa=1 remembers names and attributes of its own node as those of others.
