@@ -278,6 +278,9 @@ impl MountedFs {
             }
             // What was returned is on its way.
             again += 1;
+            if again == MOST_FILLS {
+                tracing::warn!(file = %open.home, "pages came {again} times without a lease: they are used once");
+            }
             if again > 4 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }

@@ -415,9 +415,13 @@ impl FilePages {
         }
     }
 
-    /// Whether nothing protects what is answered without a lease to a READ.
+    /// Whether nothing protects what is answered without a lease to a READ. One that is waited for until all is gone
+    /// is not asked again: the home grants nothing before it has back what waits for this very READ.
     pub(super) fn is_unprotected(&self, fill: &Fill) -> bool {
-        self.phase == Phase::Kept && (!self.is_protected() || fill.losses != self.losses)
+        let waits = |settling: &Settling| settling.all && fill.number <= settling.last;
+        self.phase == Phase::Kept
+            && (!self.is_protected() || fill.losses != self.losses)
+            && !self.settling.iter().any(waits)
     }
 
     /// Whether somebody works on it.

@@ -230,3 +230,23 @@ fn what_is_leased_besides_stays_when_the_lease_to_open_goes() {
     assert!(matches!(file.forgo(), Forgone::Unasked(numbers) if numbers == [InodeNo::FIRST]));
     assert!(file.is_settled() && file.is_leased());
 }
+
+/// The kernel has passed the page when the READ locks it, so the dropping ends before the READ does.
+#[test]
+fn a_reading_that_a_return_waits_for_is_not_asked_again() {
+    let mut file = FilePages::default();
+    file.open(InodeNo::FIRST);
+    let _emptied = file.empty();
+    assert!(matches!(file.next(LATE), Step::Drop(..)));
+    let began = begun(&mut file, FIRST);
+    let Forgone::Pages(_, mut over) = file.forgo() else { panic!("nothing is waited for") };
+    assert!(matches!(file.next(LATE), Step::Return(_)));
+    assert_eq!(over.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    assert!(!file.is_unprotected(&began));
+    let later = begun(&mut file, 4096..8192);
+    assert!(file.is_unprotected(&later));
+    assert!(file.end(LATE, &began, Leases::empty(), &NONE));
+    assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [FIRST]));
+    assert!(matches!(file.next(LATE), Step::Return(_)));
+    assert_eq!(over.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+}
