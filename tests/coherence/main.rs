@@ -110,6 +110,9 @@ fn main() -> ExitCode {
         unknown => Err(format!("no such case: {}", unknown.join(", ")).into()),
     }));
     let conclusion = libtest_mimic::run(&arguments, trials);
+    if conclusion.has_failed() {
+        stage.print_warnings();
+    }
     bounds::print();
     lengths::print();
     // Taking the laboratory down may find that something was left behind; that is a failure, too.

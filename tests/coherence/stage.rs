@@ -151,6 +151,20 @@ impl Pair {
 // === impl Stage ===
 
 impl Stage {
+    /// Prints what daemons and mounts have warned of: a case may fail for what another one has caused.
+    pub(super) fn print_warnings(&self) {
+        let sets = [&self.usual, &self.alone, &self.mfs_only, &self.strict];
+        for set in sets.into_iter().filter_map(OnceLock::get) {
+            for node in (1..=3).map(|number| set.cluster.node(number)) {
+                let line =
+                    "grep -E 'WARN|ERROR' /run/mfs/mfsd.log /run/mfs/mfs-fuse.log | tail -n 20";
+                for warning in node.try_run(line).stdout.lines() {
+                    println!("{}: {warning}", node.name());
+                }
+            }
+        }
+    }
+
     /// Plays a case once. In every second round the two change parts. `alone`: no other case is played at the
     /// same time, since each makes names in a directory that is above them all.
     pub(super) fn play(&self, case: &Case, pair: Pair, round: u32, alone: bool) {

@@ -136,6 +136,15 @@ impl SessionState {
 // === impl Grantor ===
 
 impl Grantor {
+    /// What a session was asked for first of all that it has not returned.
+    pub fn overdue(&self, session: SessionId) -> Option<Touch> {
+        let state = self.sessions.get(&session)?;
+        let oldest = state.asked.keys().next()?;
+        state.recalled.iter().find_map(|(ino, asked)| {
+            asked.iter().find(|(recall, _)| recall == oldest).map(|(_, leases)| (*ino, *leases))
+        })
+    }
+
     pub(super) fn attach(&mut self, now: Duration, session: SessionId, out: &mut Vec<Action>) {
         let state = self.sessions.entry(session).or_insert_with(|| SessionState::new(now));
         state.heard = now;

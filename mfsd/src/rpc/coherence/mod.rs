@@ -374,7 +374,12 @@ impl Inner {
                 Action::Admit(id) => {
                     admitted.extend(self.waiting.remove(&id).map(|delayed| delayed.go_on));
                 }
-                Action::Cut(session) => self.cut.push(session),
+                Action::Cut(session) => {
+                    if let Some((file, leases)) = self.grantor.overdue(session) {
+                        tracing::warn!(%file, ?leases, "a recall is not answered");
+                    }
+                    self.cut.push(session);
+                }
             }
         }
         let freed = if before == Some(self.grantor.len()) {
