@@ -100,12 +100,17 @@ impl Export {
     /// `None`: somebody has it open for writing, the file system has no leases, or there are too many. Does
     /// not wait.
     pub fn lease_for_reading(&self, open: &OpenFile) -> Option<(KernelLease, LocalUse)> {
-        let _setting = self.tree.kernel_leases.setting.lock();
+        let setting = self.tree.kernel_leases.setting.lock();
         let (lease, fd) = self.lease(open, FileLease::Read)?;
         let used = match &self.tree.opens.all(open.file())[..] {
             [_] => match is_open_elsewhere(fd.as_fd(), true) {
                 Ok(true) => LocalUse::Reads,
                 Ok(false) => LocalUse::None,
+                // Who reads for this lease's holder would wait for it, and he for them.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    drop(setting);
+                    return None;
+                }
                 Err(_) => LocalUse::Unknown,
             },
             _ => LocalUse::Unknown,
@@ -226,15 +231,15 @@ pub(super) fn is_open_for_writing(fd: BorrowedFd<'_>) -> io::Result<bool> {
 /// holds one for reading, and keeps it.
 ///
 /// # Errors
-/// Those of fcntl(2).
+/// Those of fcntl(2). `WouldBlock`: somebody waits to write by now, so that the stronger lease stays until it is given
+/// back.
 pub(super) fn is_open_elsewhere(fd: BorrowedFd<'_>, leased: bool) -> io::Result<bool> {
     if !leased {
         return is_refused(fd, FileLease::Write);
     }
     let single = sys::set_lease(fd, FileLease::Write)?;
-    if single {
-        // Refused if somebody waits to write by now; then the stronger one stays until it is given back.
-        sys::set_lease(fd, FileLease::Read)?;
+    if single && !sys::set_lease(fd, FileLease::Read)? {
+        return Err(io::ErrorKind::WouldBlock.into());
     }
     Ok(!single)
 }
