@@ -81,7 +81,7 @@ pub fn best(candidates: &[Candidate], seed: u64) -> Option<&Candidate> {
     let home = home.first().copied();
     let most = others.iter().map(|candidate| candidate.pace()).max_by(f64::total_cmp);
     let Some(most) = most else { return home };
-    if let Some(home) = home.filter(|home| home.pace() * HOME_PREFERENCE >= most) {
+    if let Some(home) = home.filter(|home| home.pace() * home.preference() >= most) {
         return Some(home);
     }
     others.retain(|candidate| candidate.pace() >= NEARLY * most);
@@ -112,6 +112,16 @@ impl Candidate {
     fn pace(&self) -> f64 {
         let wanted = self.running.saturating_add(1_000).max(self.processors);
         f64::from(self.speed.units()) * f64::from(self.processors) / f64::from(wanted)
+    }
+
+    /// How much more it counts for as a home. Where processes queue, half of one at most: else the home's queue would be the
+    /// longest, and all who started programs together would wait for its end.
+    fn preference(&self) -> f64 {
+        let wanted = self.running.saturating_add(1_000);
+        if wanted <= self.processors {
+            return HOME_PREFERENCE;
+        }
+        HOME_PREFERENCE.min(1.0 + 500.0 / f64::from(wanted))
     }
 }
 
@@ -208,6 +218,13 @@ mod tests {
         assert_eq!(chosen(&[candidate("home1", 2_000, 2_000), candidate("n2", 1_000, 0)]), "n2");
         let busy = [candidate("n2", 4_000, 6_000), candidate("n3", 1_000, 1_000)];
         assert_eq!(chosen(&busy), "n2", "4 for 7 is more than 1 for 2");
+    }
+
+    #[test]
+    fn the_queue_at_home_is_not_made_the_longest() {
+        let beside = |running| [candidate("home1", 1_000, running), candidate("n2", 1_000, 20_000)];
+        assert_eq!(chosen(&beside(20_000)), "home1");
+        assert_eq!(chosen(&beside(21_000)), "n2");
     }
 
     #[test]
