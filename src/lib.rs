@@ -6,6 +6,7 @@
 pub mod types;
 
 pub mod clock;
+pub mod eager;
 pub mod process;
 pub mod sync;
 

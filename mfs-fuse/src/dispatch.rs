@@ -1,4 +1,4 @@
-//! `fuser::Filesystem` for a mounted cluster: each operation is taken apart, handed to tokio and answered there. A reader
+//! `fuser::Filesystem` for a mounted cluster: each operation is taken apart, begun, and answered where it ends. A reader
 //! thread copies what it must and waits for nothing, but for the own node's disk (`fs::turns`).
 
 use std::ffi::OsStr;

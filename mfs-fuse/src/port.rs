@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mfs::eager;
 use mfs::telemetry::metrics::{MOUNT_REQUESTS, MOUNT_REQUESTS_WAITING};
 use mfs::types::op::{LockKind, LockRange};
 use mfs::types::{Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags};
@@ -37,7 +38,7 @@ pub(crate) struct Port {
 // === impl Port ===
 
 impl Port {
-    /// Runs an operation on tokio and sends its answer from there.
+    /// Begins an operation on this thread, which sends what it asks of a home; it goes on, and is answered, on tokio.
     ///
     /// If it panics, EIO is the answer; nothing else is hurt.
     pub(crate) fn answer<T, R, F, W>(&self, name: &'static str, reply: R, work: W)
@@ -47,7 +48,7 @@ impl Port {
         F: Future<Output = Result<T, Errno>> + Send,
         W: FnOnce(Arc<MountedFs>) -> F + Send + 'static,
     {
-        self.runtime.spawn(self.task(name, reply, work));
+        self.begin(self.task(name, reply, work));
     }
 
     /// The same for an operation on a file, or in a directory, that this thread does itself as far as it can if that is
@@ -59,15 +60,24 @@ impl Port {
         F: Future<Output = Result<T, Errno>> + Send,
         W: FnOnce(Arc<MountedFs>) -> F + Send + 'static,
     {
+        if !self.fs.is_used_directly(ino) {
+            return self.answer(name, reply, work);
+        }
         let mut task = Box::pin(self.task(name, reply, work));
-        let turn = if self.fs.is_used_directly(ino) { self.turns.take() } else { None };
-        let is_done = turn.is_some_and(|turn| {
+        // Not eagerly: what it has woken would wait for the disk with it.
+        let is_done = self.turns.take().is_some_and(|turn| {
             let _runtime = self.runtime.enter();
             turn.begin(task.as_mut())
         });
         if !is_done {
             self.runtime.spawn(task);
         }
+    }
+
+    /// Does as much of a task as needs no waiting, and leaves the rest to tokio.
+    fn begin(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let _runtime = self.runtime.enter();
+        eager::at_once(|| eager::spawn(task));
     }
 
     fn task<T, R, F, W>(
@@ -227,8 +237,8 @@ impl Port {
     ) {
         let removed = name.as_ref().ok();
         if let Some(work) = removed.and_then(|name| self.fs.unlink_later(asker, parent, name)) {
-            self.runtime.spawn(work);
-            return Self::answer_known("unlink", reply, Ok(()));
+            Self::answer_known("unlink", reply, Ok(()));
+            return self.begin(work);
         }
         self.answer_in(parent, "unlink", reply, move |fs| async move {
             fs.unlink(&Request::of(asker), parent, name?).await

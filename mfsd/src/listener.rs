@@ -26,10 +26,8 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Sleep;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::transport::server::Connected;
 use tracing::{debug, info, warn};
 
 use crate::connections::{Admission, Connections};
@@ -141,13 +139,13 @@ fn bind_socket(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpLi
     TcpListener::from_std(socket.into())
 }
 
-/// Accepts until `stop`; the connections come out of the stream that is returned, as tonic takes them.
+/// Accepts until `stop`; the connections come out of what is returned.
 pub(crate) fn accept(
     listeners: Vec<TcpListener>,
     door: &Door,
     tasks: &TaskTracker,
     stop: &CancellationToken,
-) -> ReceiverStream<io::Result<PeerStream>> {
+) -> mpsc::Receiver<PeerStream> {
     let (sender, receiver) = mpsc::channel(16);
     let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let refusals = Arc::new(Refusals::default());
@@ -186,7 +184,7 @@ pub(crate) fn accept(
                     drop(permit);
                     match met {
                         // The server has stopped taking connections when this fails.
-                        Ok(Ok(stream)) => drop(sender.send(Ok(stream)).await),
+                        Ok(Ok(stream)) => drop(sender.send(stream).await),
                         Ok(Err(error)) => refusals.tell(remote.ip().to_canonical(), &error),
                         Err(_) => {
                             metrics::SERVER_CONNECTIONS_REFUSED.add_one();
@@ -197,7 +195,7 @@ pub(crate) fn accept(
             }
         });
     }
-    ReceiverStream::new(receiver)
+    receiver
 }
 
 // === impl Refusals ===
@@ -271,11 +269,10 @@ impl Door {
 
 // === impl PeerStream ===
 
-impl Connected for PeerStream {
-    type ConnectInfo = Connection;
-
-    fn connect_info(&self) -> Connection {
-        self.connection.clone()
+impl PeerStream {
+    /// What is known of it.
+    pub(crate) const fn connection(&self) -> &Connection {
+        &self.connection
     }
 }
 

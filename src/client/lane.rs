@@ -16,6 +16,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::reach::Loss;
 use super::session::Lane;
+use crate::eager;
 use crate::failpoint::{self, Point};
 use crate::membership::Member;
 use crate::net::connect::HANDSHAKE_TIMEOUT;
@@ -231,6 +232,7 @@ async fn channel_over(stream: Box<dyn IoStream>) -> Result<Channel, Loss> {
         async move { stream.ok_or(io::Error::from(io::ErrorKind::NotConnected)) }
     });
     Endpoint::from_static("http://node.mfs")
+        .executor(eager::Executor)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(MAX_FRAME)

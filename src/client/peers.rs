@@ -18,6 +18,7 @@ use super::lane::Greeting;
 use super::leases::{Answered, Keeper, NodeLeases};
 use super::quiet::{OnContact, Quiet};
 use super::session::{Ask, Limits, RequestIds, Session, Submission};
+use crate::eager;
 use crate::membership::View;
 use crate::net::Connector;
 use crate::sync::RwLock;
@@ -345,7 +346,8 @@ impl Peers {
             NodeLeases::new(node, self.config.keeper.clone()),
         );
         let (commands, received) = mpsc::unbounded_channel();
-        self.runtime.spawn(driver.run(received));
+        let _runtime = self.runtime.enter();
+        eager::spawn(driver.run(received));
         let door = Door { commands, ids };
         nodes.insert(node, door.clone());
         Ok(door)

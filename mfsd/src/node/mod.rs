@@ -1,6 +1,7 @@
 //! `Node`: what runs while this machine is in a cluster: the port, the services on it, the export,
 //! membership.
 
+mod http;
 mod parts;
 mod register;
 
@@ -93,21 +94,12 @@ const STREAM_WINDOW: u32 = 4 << 20;
 /// Window of one connection, bytes.
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// How often a silent connection is asked whether it lives, and how long the answer may take.
-const KEEPALIVE: Duration = Duration::from_secs(2);
-
-/// A server with the settings that all of mfsd's have.
+/// A server for the local socket.
 pub(crate) fn server() -> Server {
     Server::builder()
         .max_frame_size(MAX_FRAME)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-}
-
-/// One for other nodes. Who is on the same machine need not prove that it lives: the kernel closes its socket when it
-/// does not, and a command that was stopped (ctrl-Z) lives, and cannot answer.
-fn peer_server() -> Server {
-    server().http2_keepalive_interval(Some(KEEPALIVE)).http2_keepalive_timeout(Some(KEEPALIVE))
 }
 
 // === impl Node ===

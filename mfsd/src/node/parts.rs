@@ -19,9 +19,8 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
-use tracing::error;
 
-use super::{Files, Node, peer_server, register};
+use super::{Files, Node, http, register};
 use crate::cluster::exchange::Exchanger;
 use crate::cluster::membership::{Membership, MembershipSettings};
 use crate::cluster::services;
@@ -167,18 +166,9 @@ impl Node {
             connections: self.connections.clone(),
         };
         let incoming = listener::accept(listeners, &door, &self.tasks, &self.stop);
-        let routes = self.network_services();
-        let stopped = self.stop.clone().cancelled_owned();
+        let until = (self.tasks.clone(), self.stop.clone());
         self.tasks.spawn(self.files.clone().run());
-        self.tasks.spawn(async move {
-            let served = peer_server()
-                .add_routes(routes)
-                .serve_with_incoming_shutdown(incoming, stopped)
-                .await;
-            if let Err(error) = served {
-                error!("the port is not served any more: {error}");
-            }
-        });
+        self.tasks.spawn(http::serve(incoming, self.network_services(), until));
     }
 
     /// What is served to the network. Every service but `Enrol` is for nodes of the cluster.

@@ -26,11 +26,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use mfs::client::{Answered, Returns};
 use mfs::clock::since_boot;
+use mfs::eager;
 use mfs::lease::Stamp;
 use mfs::sync::Mutex;
 use mfs::types::op::{self, MAX_IO, MAX_PIECES};
 use mfs::types::{Attr, DataVersion, Errno, InodeNo, Leases, NodeId, SetAttr};
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 
 pub use self::closing::Used;
 use self::locks::Locks;
@@ -484,10 +485,11 @@ impl MountedFs {
         turn: OwnedMutexGuard<()>,
     ) -> Result<op::Written, Errno> {
         let fs = Arc::clone(self);
-        let sending = tokio::spawn(async move {
+        let (tell, sending) = oneshot::channel();
+        eager::spawn(async move {
             let sent = fs.send(key, batch, known, sync, turn).await;
             fs.cache.behind.tidy(key);
-            sent
+            let _ = tell.send(sent); // who waited was killed
         });
         sending.await.unwrap_or(Err(Errno::Io))
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use mfs::clock;
+use mfs::eager;
 use mfs::export::in_one_go;
 use mfs::failpoint::{self, Point};
 use mfs::lease::Touch;
@@ -430,7 +431,7 @@ impl<T: Tree> Job<T> {
             let finish = move || self.finish_with(answer, granted, Executed::Yes);
             return dispatch.coherence.grew(ino, session, finish);
         }
-        self.finish_with(answer, granted, Executed::Yes);
+        eager::at_once(|| self.finish_with(answer, granted, Executed::Yes));
         dispatch.released(freed);
     }
 
