@@ -10,7 +10,7 @@ use rustix::fs::{OFlags, StatVfsMountFlags};
 use super::Export;
 use super::execute::Opens;
 use super::mounts::reopen;
-use super::open_file::{Body, OpenFile};
+use super::open_file::OpenFile;
 use super::proof::Admission;
 use super::tenant::Tenant;
 use super::tree::{Found, Node};
@@ -20,6 +20,14 @@ use crate::types::{Attr, Caller, Errno, FileId, FileKind, FileName, OpenFlags};
 // === impl Export ===
 
 impl Export {
+    /// Whether nothing may be changed in a directory by anybody who has come to it by this id: it is mounted so there.
+    pub fn is_read_only(&self, directory: &FileId) -> bool {
+        let Ok(Node::File(found)) = self.tree.find(directory) else { return true };
+        // Where that is not known, neither.
+        let stat = rustix::fs::fstatvfs(&found);
+        stat.is_ok_and(|stat| stat.f_flag.contains(StatVfsMountFlags::RDONLY))
+    }
+
     /// The file that has a name, if there is one.
     ///
     /// # Errors
@@ -109,12 +117,5 @@ impl OpenFile {
     /// Whether every write through it goes to the end of the file.
     pub fn appends(&self) -> bool {
         self.flags().contains(OpenFlags::APPEND)
-    }
-
-    /// Whether nothing may be changed in a directory by anybody who has come to it this way: it is mounted so there.
-    pub fn is_read_only(&self) -> bool {
-        let Body::Directory(fd, _) = &self.0.body else { return true };
-        // Where that is not known, neither.
-        rustix::fs::fstatvfs(fd).is_ok_and(|stat| stat.f_flag.contains(StatVfsMountFlags::RDONLY))
     }
 }

@@ -13,7 +13,7 @@ use super::open_file::OpenFile;
 use super::tenant::Tenant;
 use super::{Export, read_only};
 use crate::sync::Mutex;
-use crate::types::op::{Call, Create, Open, Opened, Operation, Outcome};
+use crate::types::op::{Call, Create, Directory, Open, Opened, Operation, Outcome};
 use crate::types::{Caller, Errno, OpenId};
 
 /// What is open in one session. Its owner decides what an unknown id means to the other side; here it
@@ -145,12 +145,13 @@ impl Export {
                 Outcome::Done(())
             }
             Operation::Sync(op) => Outcome::Done(find(op.open)?.sync(op.data_only)?),
-            Operation::ReadDir(op) => Outcome::Listing(find(op.open)?.read_dir(
-                caller,
-                op.cookie,
-                op.limit,
-                op.attributes,
-            )?),
+            Operation::ReadDir(op) => {
+                let open = match &op.directory {
+                    Directory::Open(open) => find(*open)?,
+                    Directory::File(file) => self.open_to_list(caller, file, opens.tenant())?,
+                };
+                Outcome::Listing(open.read_dir(caller, op.cookie, op.limit, op.attributes)?)
+            }
             Operation::StatFsOf(op) => Outcome::StatFs(self.stat_fs(&op.file)?),
             Operation::CheckAccess(op) => {
                 Outcome::Done(self.check_access(caller, &op.file, op.mode)?)

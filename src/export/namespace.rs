@@ -17,7 +17,7 @@ use super::open_file::{OpenFile, Opening, kernel_flags};
 use super::tenant::Tenant;
 use super::tree::{CONFINED, Found, Node};
 use crate::types::op::{Create, DeviceNumber, Entry, Lookup, MakeNode, Open, Rename};
-use crate::types::{Caller, Errno, FileId, FileKind, FileName, OpenFlags, RenameFlags};
+use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags, RenameFlags};
 
 /// How often a creation is tried again that found a file which was gone when it was to be opened.
 const CREATE_TRIES: usize = 16;
@@ -164,6 +164,21 @@ impl Export {
         let Open { access, flags, .. } = *open;
         let opening = Opening { tree, tenant, caller, access, flags, proof };
         opening.open(&tree.find(&open.file)?)
+    }
+
+    /// Opens a directory for one listing. Nothing else is opened: that could wait for a lease, or break one.
+    pub(super) fn open_to_list(
+        &self,
+        caller: &Caller,
+        directory: &FileId,
+        tenant: &Arc<Tenant>,
+    ) -> Result<OpenFile, Errno> {
+        let (tree, node) = (&self.tree, self.tree.find(directory)?);
+        if tree.attr(&node)?.kind != FileKind::Directory {
+            return Err(Errno::NotDir);
+        }
+        let (access, flags) = (Access::Read, OpenFlags::empty());
+        Opening { tree, tenant, caller, access, flags, proof: None }.open(&node)
     }
 
     /// Makes a file and opens it in one step; without `EXCLUSIVE` an existing one is opened. That is

@@ -4,7 +4,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::*;
-use crate::types::op::{self, Create, GetAttr, Lookup, MakeDir, Piece, Read, ReadDir, Write};
+use crate::types::op::{
+    self, Create, Directory, GetAttr, Lookup, MakeDir, Piece, Read, ReadDir, Write,
+};
 use crate::types::{Access, FileName, LockOwner, OpenFlags, OpenId};
 
 struct Lab {
@@ -70,7 +72,8 @@ fn a_file_is_made_written_listed_and_read() {
         proof: None,
     };
     export.call(&caller, open_root, opens).unwrap();
-    let list = ReadDir { open, cookie: 0, limit: 100, attributes: true };
+    let list =
+        ReadDir { directory: Directory::Open(open), cookie: 0, limit: 100, attributes: true };
     let listing = export.call(&caller, list, opens).unwrap();
     assert!(listing.end);
     let mut names: Vec<_> = listing.entries.iter().map(|e| e.name.clone()).collect();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{DataVersion, Errno};
+use super::{DataVersion, Errno, FileId, OpenId};
 
 /// Bytes of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,4 +36,25 @@ pub struct Written {
     pub apart: Option<Bytes>,
     /// Why nothing was set of it that was to be.
     pub unset: Option<Errno>,
+}
+
+/// A directory that is listed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Directory {
+    /// One that is open.
+    Open(OpenId),
+    /// One that is opened for this listing alone, as the caller.
+    File(FileId),
+}
+
+// === impl Directory ===
+
+impl Directory {
+    /// The open that it needs.
+    pub const fn open(&self) -> Option<OpenId> {
+        match self {
+            Self::Open(open) => Some(*open),
+            Self::File(_) => None,
+        }
+    }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use super::data::{Piece, ReadData, Written};
+pub use super::data::{Directory, Piece, ReadData, Written};
 pub use super::lock::{HeldLock, LockFamily, LockHolder, LockKind, LockRange, TakenLock, Taking};
 use super::{
     Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, InodeNo,
@@ -253,6 +253,8 @@ operations! {
         name: FileName,
         /// What the client takes the name for, if it knows and uses nothing of that until it is answered.
         known: Vec<FileId>,
+        /// The client has none of those open, and gives back the lease to open them by itself.
+        returns: bool,
     } -> Done(());
 
     /// Removes an empty directory. Class: write on the directory. Not to be repeated.
@@ -379,8 +381,8 @@ operations! {
 
     /// Lists a directory from a cookie on. Class: read. May be repeated.
     ReadDir {
-        /// The open directory.
-        open: OpenId,
+        /// What is listed.
+        directory: Directory,
         /// 0, or the cookie of the entry after which to go on.
         cookie: u64,
         /// Most entries wanted; 1 to [`ReadDir::MAX_ENTRIES`].

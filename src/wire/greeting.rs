@@ -142,6 +142,8 @@ pub mod features {
     /// The client answers programs before the file's home has heard of what they do, while it holds a lease on that: no
     /// local process of the home looks at files but through mounts.
     pub const DEFERS: u64 = 1 << 14;
+    /// The server lists directories that the client has not opened.
+    pub const LISTS: u64 = 1 << 15;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -153,7 +155,8 @@ pub mod features {
         | PLACES
         | BRIEF
         | WRITE_BEHIND
-        | SETS;
+        | SETS
+        | LISTS;
 }
 
 // === impl Versions ===

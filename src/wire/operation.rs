@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use mfs_proto::v1;
 use mfs_proto::v1::request::Body;
 
@@ -74,6 +75,7 @@ impl From<Operation> for Body {
                 parent: raw_file(&o.parent),
                 name: raw_name(&o.name),
                 known: o.known.iter().map(raw_file).collect(),
+                returns: o.returns,
             }),
             Operation::RemoveDir(o) => Self::RemoveDir(v1::RemoveDir {
                 parent: raw_file(&o.parent),
@@ -134,12 +136,13 @@ impl From<Operation> for Body {
             Operation::Sync(o) => {
                 Self::Sync(v1::Sync { open: o.open.get(), data_only: o.data_only })
             }
-            Operation::ReadDir(o) => Self::ReadDir(v1::ReadDir {
-                open: o.open.get(),
-                cookie: o.cookie,
-                limit: o.limit,
-                attributes: o.attributes,
-            }),
+            Operation::ReadDir(op::ReadDir { directory, cookie, limit, attributes }) => {
+                let (open, file) = match directory {
+                    op::Directory::Open(open) => (open.get(), Bytes::new()),
+                    op::Directory::File(file) => (0, raw_file(&file)),
+                };
+                Self::ReadDir(v1::ReadDir { open, cookie, limit, attributes, file })
+            }
             Operation::StatFsOf(o) => Self::StatFsOf(v1::StatFsOf { file: raw_file(&o.file) }),
             Operation::CheckAccess(o) => {
                 Self::CheckAccess(v1::CheckAccess { file: raw_file(&o.file), mode: o.mode.bits() })
@@ -259,6 +262,7 @@ impl TryFrom<Body> for Operation {
                 parent: field::file("unlink.parent", &o.parent)?,
                 name: field::name("unlink.name", o.name)?,
                 known: decode_known("unlink.known", &o.known)?,
+                returns: o.returns,
             }
             .into(),
             Body::RemoveDir(o) => op::RemoveDir {
@@ -396,13 +400,13 @@ fn decode_on_open(body: Body) -> Result<Operation, Undecodable> {
             }
             let most = u64::from(op::ReadDir::MAX_ENTRIES);
             field::at_most("read_dir.limit", u64::from(o.limit), most)?;
-            op::ReadDir {
-                open: field::open("read_dir.open", o.open)?,
-                cookie: o.cookie,
-                limit: o.limit,
-                attributes: o.attributes,
-            }
-            .into()
+            let directory = if o.open == 0 && !o.file.is_empty() {
+                op::Directory::File(field::file("read_dir.file", &o.file)?)
+            } else {
+                op::Directory::Open(field::open("read_dir.open", o.open)?)
+            };
+            op::ReadDir { directory, cookie: o.cookie, limit: o.limit, attributes: o.attributes }
+                .into()
         }
         Body::Fallocate(o) => op::Fallocate {
             open: field::open("fallocate.open", o.open)?,

@@ -22,7 +22,7 @@ cases! {
         many_files_are_looked_at_by_few_messages,
         a_walk_by_names_lists_small_directories,
         a_large_directory_is_listed_ahead_once,
-        a_thousand_files_are_listed_by_two_messages,
+        a_thousand_files_are_listed_by_one_message,
         a_large_directory_is_listed_by_a_message_for_each_thousand_files,
         a_second_stat_sends_no_message,
         a_second_look_for_what_is_missing_sends_no_message,
@@ -301,15 +301,14 @@ fn a_large_directory_is_listed_ahead_once(two: &Two<'_>) {
     assert_eq!(sent.get("ReadDir"), Some(&3), "{sent:?}");
 }
 
-/// And a third when it is closed, which nobody waits for.
-fn a_thousand_files_are_listed_by_two_messages(two: &Two<'_>) {
+/// Its home never hears that the directory is open.
+fn a_thousand_files_are_listed_by_one_message(two: &Two<'_>) {
     let (home, directory) = two.home();
     home.run(&format!("cd {} && seq 1000 | xargs touch", directory.display()));
     let quiet = Quiet::mount(two);
     quiet.run("true");
     let sent = quiet.sent_by(|| drop(quiet.run("ls -l")));
-    let expected = [("Open", 1), ("ReadDir", 1), ("Release", 1)];
-    assert_eq!(sent, expected.map(|(name, count)| (name.to_owned(), count)).into());
+    assert_eq!(sent, [("ReadDir".to_owned(), 1)].into());
 }
 
 /// Each of which is asked for while what came before is looked at, and none twice.

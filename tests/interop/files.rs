@@ -68,7 +68,13 @@ async fn a_file_is_made_written_read_listed_and_removed() {
         proof: bytes::Bytes::new(),
     });
     assert!(matches!(stream.call(open, false).await, Answer::Opened(_)));
-    let list = Ask::ReadDir(v1::ReadDir { open: 2, cookie: 0, limit: 100, attributes: true });
+    let list = Ask::ReadDir(v1::ReadDir {
+        open: 2,
+        cookie: 0,
+        limit: 100,
+        attributes: true,
+        ..v1::ReadDir::default()
+    });
     let Answer::Listing(listing) = stream.call(list, false).await else { panic!("not listed") };
     let names: Vec<_> = listing.entries.iter().map(|entry| &entry.name[..]).collect();
     assert_eq!((names, listing.end), (vec![&b"hello.txt"[..]], true));

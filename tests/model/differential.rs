@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use mfs::export::Abilities;
 use mfs::types::op::{
-    CheckAccess, Create, Entry, Fallocate, GetAttr, GetXattr, Link, ListXattr, Lookup, MakeDir,
-    MakeNode, MakeSymlink, Open, Read, ReadDir, ReadLink, Release, RemoveDir, RemoveXattr, Rename,
-    SetAttributes, SetXattr, Unlink, Write,
+    CheckAccess, Create, Directory, Entry, Fallocate, GetAttr, GetXattr, Link, ListXattr, Lookup,
+    MakeDir, MakeNode, MakeSymlink, Open, Read, ReadDir, ReadLink, Release, RemoveDir, RemoveXattr,
+    Rename, SetAttributes, SetXattr, Unlink, Write,
 };
 use mfs::types::{
     Access, AccessMode, Attr, Caller, Errno, FallocateMode, FileKind, OpenFlags, RenameFlags,
@@ -180,7 +180,7 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
         }
         Op::Unlink(at) => {
             let (parent, name) = parent(at)?;
-            lab.call(caller, Unlink { parent, name, known: Vec::new() }).map(done)
+            lab.call(caller, Unlink { parent, name, known: Vec::new(), returns: false }).map(done)
         }
         Op::RemoveDir(at) => {
             let (parent, name) = parent(at)?;
@@ -291,7 +291,10 @@ fn list(lab: &Lab, caller: &Caller, directory: &mfs::types::FileId) -> Result {
         return Err(Errno::NotDir);
     }
     opened?;
-    let listing = lab.call(caller, ReadDir { open, cookie: 0, limit: 1000, attributes: true })?;
+    let listing = lab.call(
+        caller,
+        ReadDir { directory: Directory::Open(open), cookie: 0, limit: 1000, attributes: true },
+    )?;
     lab.call(caller, Release { open })?;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let mut names: Vec<_> = listing.entries.iter().map(|e| text(e.name.as_bytes())).collect();

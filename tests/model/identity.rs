@@ -1,7 +1,7 @@
 //! Who acts: each operation with the caller's rights, and a thread that is itself again afterwards.
 
 use mfs::export::Abilities;
-use mfs::types::op::{CheckAccess, MakeDir, MakeNode, SetXattr};
+use mfs::types::op::{CheckAccess, Directory, MakeDir, MakeNode, SetXattr};
 use mfs::types::{
     Access, AccessMode, Caller, Capabilities, Errno, FileKind, OpenFlags, SetAttr, SetXattrMode,
     XattrName,
@@ -254,7 +254,7 @@ fn a_directory_that_may_not_be_searched_is_closed_to_its_reader() {
     assert_eq!(lab.call(&caller, lookup), Err(Errno::Access));
     lab.open(&caller, &directory, 1, Access::Read, OpenFlags::empty()).unwrap();
     let list = mfs::types::op::ReadDir {
-        open: crate::lab::open_id(1),
+        directory: Directory::Open(crate::lab::open_id(1)),
         cookie: 0,
         limit: 10,
         attributes: true,

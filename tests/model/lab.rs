@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use mfs::export::{Abilities, Export, ExportKeys, ExportSettings, FdBudget, OpenMap, Opens};
 use mfs::types::op::{
-    Call, Create, Entry, GetAttr, Listing, Lookup, MakeDir, Open, Outcome, Read, ReadDir, Release,
-    SetAttributes, Unlink, Write, Written,
+    Call, Create, Directory, Entry, GetAttr, Listing, Lookup, MakeDir, Open, Outcome, Read,
+    ReadDir, Release, SetAttributes, Unlink, Write, Written,
 };
 use mfs::types::{
     Access, Attr, Caller, Errno, FileId, FileName, NodeId, OpenFlags, OpenId, SetAttr,
@@ -162,7 +162,7 @@ impl Lab {
     pub(crate) fn unlink(&self, parent: &FileId, child: &str) -> Result<(), Errno> {
         self.call(
             &Caller::root(),
-            Unlink { parent: parent.clone(), name: name(child), known: Vec::new() },
+            Unlink { parent: parent.clone(), name: name(child), known: Vec::new(), returns: false },
         )
     }
 
@@ -177,7 +177,8 @@ impl Lab {
     }
 
     pub(crate) fn list(&self, id: u64, cookie: u64, limit: u32) -> Result<Listing, Errno> {
-        let list = ReadDir { open: open_id(id), cookie, limit, attributes: true };
+        let list =
+            ReadDir { directory: Directory::Open(open_id(id)), cookie, limit, attributes: true };
         self.call(&Caller::root(), list)
     }
 

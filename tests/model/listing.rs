@@ -1,10 +1,13 @@
 //! Listings of directories that are large, and that change while they are listed.
 
 use std::collections::{BTreeSet, HashSet};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 
-use mfs::types::{Access, Caller, FileKind, OpenFlags};
+use mfs::types::op::{Directory, ReadDir};
+use mfs::types::{Access, Caller, Errno, FileKind, OpenFlags};
 
-use crate::lab::{Lab, needs_root};
+use crate::lab::{Lab, needs_root, user};
 
 /// Lists everything in stretches of `limit`, opening the directory anew for each when told to.
 fn list_all(lab: &Lab, limit: u32, reopen: bool, mut between: impl FnMut(usize)) -> Vec<String> {
@@ -101,8 +104,8 @@ fn kinds_are_told_without_attributes_too() {
     crate::sys::make_fifo(&lab.path("fifo"));
     let root = lab.root();
     lab.open(&Caller::root(), &root, 1, Access::Read, OpenFlags::empty()).unwrap();
-    let list = mfs::types::op::ReadDir {
-        open: crate::lab::open_id(1),
+    let list = ReadDir {
+        directory: Directory::Open(crate::lab::open_id(1)),
         cookie: 0,
         limit: 100,
         attributes: false,
@@ -120,4 +123,25 @@ fn kinds_are_told_without_attributes_too() {
         assert!(entry.entry.is_none());
         assert_eq!(entry.ino, lab.walk(&name).unwrap().attr.ino);
     }
+}
+
+#[test]
+fn a_directory_that_is_not_open_is_listed_for_who_may_open_it() {
+    needs_root();
+    let lab = Lab::new();
+    std::fs::create_dir(lab.path("dir")).unwrap();
+    std::fs::write(lab.path("dir/file"), b"").unwrap();
+    crate::sys::make_fifo(&lab.path("fifo"));
+    let list = |caller: &Caller, path: &str| {
+        let directory = Directory::File(lab.walk(path).unwrap().file);
+        let listing =
+            lab.call(caller, ReadDir { directory, cookie: 0, limit: 9, attributes: true });
+        listing.map(|listing| (listing.entries.len(), listing.end))
+    };
+    assert_eq!(list(&user(1000), "dir"), Ok((1, true)));
+    std::fs::set_permissions(lab.path("dir"), Permissions::from_mode(0o711)).unwrap();
+    assert_eq!(list(&user(1000), "dir"), Err(Errno::Access));
+    assert_eq!(list(&Caller::root(), "dir"), Ok((1, true)));
+    assert_eq!(list(&Caller::root(), "dir/file"), Err(Errno::NotDir));
+    assert_eq!(list(&Caller::root(), "fifo"), Err(Errno::NotDir));
 }

@@ -196,7 +196,8 @@ fn numbers_beyond_their_range() {
     let write = v1::Write { open: 1, set, ..v1::Write::default() };
     names("write.set", around(Body::Write(write), true));
     for limit in [0, 4_097] {
-        let list = v1::ReadDir { open: 1, cookie: 0, limit, attributes: false };
+        let list =
+            v1::ReadDir { open: 1, cookie: 0, limit, attributes: false, ..v1::ReadDir::default() };
         names("read_dir.limit", around(Body::ReadDir(list), false));
     }
     let proof = vec![0; OpenProof::MAX_LEN + 1].into();

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::types::op::{
-    CheckAccess, CopyRange, Create, DirEntry, Entry, Fallocate, Flush, GetAttr, GetLock, GetXattr,
-    HeldLock, Link, ListXattr, Listing, LockFamily, LockHolder, LockKind, LockRange, Lookup,
-    MakeDir, MakeNode, MakeSymlink, Open, Opened, Operation, Outcome, Piece, Read, ReadData,
-    ReadDir, ReadLink, Release, RemoveDir, RemoveXattr, Rename, Seek, SetAttributes, SetLock,
-    SetXattr, StatFsOf, Sync, Taking, Unlink, Write, Written,
+    CheckAccess, CopyRange, Create, DirEntry, Directory, Entry, Fallocate, Flush, GetAttr, GetLock,
+    GetXattr, HeldLock, Link, ListXattr, Listing, LockFamily, LockHolder, LockKind, LockRange,
+    Lookup, MakeDir, MakeNode, MakeSymlink, Open, Opened, Operation, Outcome, Piece, Read,
+    ReadData, ReadDir, ReadLink, Release, RemoveDir, RemoveXattr, Rename, Seek, SetAttributes,
+    SetLock, SetXattr, StatFsOf, Sync, Taking, Unlink, Write, Written,
 };
 use mfs::types::{
     Access, AccessMode, Attr, Caller, Capabilities, DataVersion, Epoch, Errno, ExportId,
@@ -267,7 +267,13 @@ fn namespace() -> impl Strategy<Value = Operation> {
         (at(), target())
             .prop_map(|((parent, name), target)| MakeSymlink { parent, name, target }.into()),
         (at(), file()).prop_map(|((parent, name), file)| Link { file, parent, name }.into()),
-        (at(), known()).prop_map(|((parent, name), known)| Unlink { parent, name, known }.into()),
+        (at(), known(), any::<bool>()).prop_map(|((parent, name), known, returns)| Unlink {
+            parent,
+            name,
+            known,
+            returns
+        }
+        .into()),
         (at(), known())
             .prop_map(|((parent, name), known)| RemoveDir { parent, name, known }.into()),
         (at(), at(), rename_flags(), known()).prop_map(
@@ -321,6 +327,7 @@ fn pieces() -> impl Strategy<Value = Vec<Piece>> {
 fn on_open() -> impl Strategy<Value = Operation> {
     let whence = select(vec![SeekWhence::Data, SeekWhence::Hole]);
     let limit = 1..=ReadDir::MAX_ENTRIES;
+    let directory = prop_oneof![open().prop_map(Directory::Open), file().prop_map(Directory::File)];
     prop_oneof![
         (open(), any::<u64>(), 0..=MAX_IO, any::<bool>())
             .prop_map(|(open, offset, size, pages)| Read { open, offset, size, pages }.into()),
@@ -358,8 +365,14 @@ fn on_open() -> impl Strategy<Value = Operation> {
         (open(), option::of(owner())).prop_map(|(open, owner)| Flush { open, owner }.into()),
         open().prop_map(|open| Release { open }.into()),
         (open(), any::<bool>()).prop_map(|(open, data_only)| Sync { open, data_only }.into()),
-        (open(), any::<u64>(), limit, any::<bool>()).prop_map(
-            |(open, cookie, limit, attributes)| ReadDir { open, cookie, limit, attributes }.into()
+        (directory, any::<u64>(), limit, any::<bool>()).prop_map(
+            |(directory, cookie, limit, attributes)| ReadDir {
+                directory,
+                cookie,
+                limit,
+                attributes
+            }
+            .into()
         ),
         (open(), fallocate_mode(), any::<u64>(), any::<u64>()).prop_map(
             |(open, mode, offset, length)| Fallocate { open, mode, offset, length }.into()

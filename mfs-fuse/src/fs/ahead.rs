@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
-use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, OpenFlags, op};
+use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
 
 use super::backing::Backing;
-use super::handle_map::{Fetched, Listed, OpenFile, Opener};
+use super::handle_map::{Fetched, Listed, OpenFile, OpenedHere, Opener};
 use super::listing::LISTING_STRETCH;
 use super::process::Asker;
 use super::{MountedFs, Place, Request};
@@ -174,26 +174,30 @@ impl MountedFs {
     }
 
     async fn list_at(&self, request: &Request, ino: InodeNo, place: &Place, entries: u32) -> bool {
-        let backing = place.backing.clone();
-        let (origin, number) = (request.origin(), backing.new_open());
-        let (access, flags) = (Access::Read, OpenFlags::empty());
-        let open = op::Open { file: place.file.clone(), open: number, access, flags, proof: None };
+        let attr = self.cache.node(place.node).attr_if_held(since_boot(), place.home);
+        let here =
+            OpenedHere::new(place.file.clone(), request.asker, attr).by(request.caller.clone());
+        let (numbers, opener) = ((place.node, place.home, ino), Opener::Here(Box::new(here)));
+        let open = OpenFile::new(numbers, place.backing.clone(), Access::Read, opener, None);
         // Who may not list it looks up one name after the other.
-        if backing.call(&origin, open).await.is_err() {
-            return false;
-        }
-        let numbers = (place.node, place.home, ino);
-        let opener = Opener::AtHome(request.caller.clone(), number.into());
-        let open = OpenFile::new(numbers, backing, access, opener, None);
-        self.fetch_ahead(request.asker, place, &open, entries).await;
-        if let Err(error) = open.backing.call(&origin, op::Release { open: number }).await {
+        let is_listed = self.fetch_ahead(request.asker, place, &open, entries).await.is_ok();
+        if let Some(number) = open.number()
+            && let Err(error) =
+                open.backing.call(&request.origin(), op::Release { open: number }).await
+        {
             tracing::debug!(%error, "a directory that was listed ahead could not be released");
         }
-        true
+        is_listed
     }
 
     /// Fetches so many more entries of an open directory.
-    async fn fetch_ahead(&self, asker: Asker, place: &Place, open: &OpenFile, entries: u32) {
+    async fn fetch_ahead(
+        &self,
+        asker: Asker,
+        place: &Place,
+        open: &OpenFile,
+        entries: u32,
+    ) -> Result<(), Errno> {
         let cache = self.cache.node(place.node);
         let is_same =
             |(node, file, _): &mut (_, _, _)| (&*node, &*file) == (&place.node, &place.file);
@@ -204,14 +208,14 @@ impl MountedFs {
         let mut listed = before.filter(is_true).unwrap_or_default();
         for _ in 0..entries.div_ceil(LISTING_STRETCH) {
             let after = listed.fetched.as_ref().and_then(Fetched::last).unwrap_or(0);
-            if self.fetch(open, asker, after, &mut listed).await.is_err() {
-                return;
-            }
+            self.fetch(open, asker, after, &mut listed).await?;
             if listed.fetched.as_ref().is_none_or(|fetched| fetched.end) {
-                return cache.has_listed(since_boot(), place.home);
+                cache.has_listed(since_boot(), place.home);
+                return Ok(());
             }
         }
         *self.unfinished.0.lock() = Some((place.node, place.file.clone(), listed));
+        Ok(())
     }
 }
 

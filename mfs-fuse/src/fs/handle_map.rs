@@ -414,10 +414,16 @@ impl OpenedHere {
         Self { file, asker, attr, proven: None, caller, told }
     }
 
-    /// The same for this caller, who need not be asked for and was let open it before.
+    /// The same for this caller, who need not be asked for.
+    #[must_use]
+    pub fn by(self, caller: Caller) -> Self {
+        Self { caller: OnceLock::from(caller), ..self }
+    }
+
+    /// The same for one who was let open it before.
     #[must_use]
     pub fn with_proof(self, caller: Caller, proven: Proven) -> Self {
-        Self { caller: OnceLock::from(caller), proven: Some(proven), ..self }
+        Self { proven: Some(proven), ..self.by(caller) }
     }
 
     /// Whether it is a directory.

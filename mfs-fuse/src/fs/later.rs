@@ -201,7 +201,8 @@ impl MountedFs {
         Some(async move {
             // Who has asked may have ended.
             let origin = Origin::of(Asker { tid: 0, ..asker }, &caller);
-            let unlink = op::Unlink { parent: directory, name: name.clone(), known };
+            let unlink =
+                op::Unlink { parent: directory, name: name.clone(), known, returns: false };
             let answer = backing.call_leased(&origin, unlink).await;
             if let Err(errno) = answer.result {
                 fs.has_not_done((node, home), &[removed], (&name, errno));

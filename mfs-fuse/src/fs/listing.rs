@@ -5,18 +5,25 @@ use std::sync::Arc;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, DirEntry};
 use mfs::types::{Access, Errno, FileId, FileKind, InodeNo, OpenFlags};
+use mfs::wire::features;
 use tokio::sync::oneshot;
 
 use super::ahead::Missed;
 use super::backing::Backing;
 use super::cache::{Collecting, Reached};
-use super::handle_map::{Coming, Fetched, Fh, Handle, Listed, OpenFile, Stretch, SyntheticEntry};
+use super::handle_map::{
+    Coming, Fetched, Fh, Handle, Listed, OpenFile, Opener, Stretch, SyntheticEntry,
+};
 use super::inode_map::Subject;
 use super::process::Asker;
+use super::write_back::is_away;
 use super::{MountedFs, Request, root};
 
 /// Entries fetched at once: about what the kernel's own buffers take, so that little is fetched in vain.
 pub(super) const LISTING_STRETCH: u32 = 1_024;
+
+/// A directory of no more bytes is likely to fit into one message: ext4 has 1,500 entries there at most, tmpfs 1,640.
+pub(super) const SMALL_DIRECTORY: u64 = 32 << 10;
 
 /// Most entries offered to the kernel at once: more than fit into its buffer are copied in vain.
 const PAGE: usize = 512;
@@ -140,15 +147,42 @@ impl MountedFs {
 
     /// Asks for the stretch of a directory after this cookie.
     async fn ask_for(&self, open: &OpenFile, asker: Asker, after: u64) -> Result<Stretch, Errno> {
-        let number = open.bring_home(asker).await?;
-        self.cache.later.settled((open.node, open.home)).await;
-        let cache = self.cache.node(open.node);
+        if after == 0
+            && let Some(whole) = self.ask_for_whole(open, asker).await
+        {
+            return Ok(whole);
+        }
+        let directory = op::Directory::Open(open.bring_home(asker).await?);
         // With the attributes, `ls -l` need not ask for each file; without a lease they are old at once.
-        let attributes = cache.is_granting() && matches!(open.backing, Backing::Remote(_));
-        let call = op::ReadDir { open: number, cookie: after, limit: LISTING_STRETCH, attributes };
+        let attributes =
+            self.cache.node(open.node).is_granting() && matches!(open.backing, Backing::Remote(_));
+        let call = op::ReadDir { directory, cookie: after, limit: LISTING_STRETCH, attributes };
+        Ok(self.ask_to_list(open, asker, call).await)
+    }
+
+    /// Asks for all of a small directory that its home does not know to be open, and need not. `None` if it is to be opened
+    /// after all: in some file systems (overlays) only one open goes on where it has stopped, whatever is changed meanwhile.
+    async fn ask_for_whole(&self, open: &OpenFile, asker: Asker) -> Option<Stretch> {
+        let Opener::Here(here) = &open.opener else { return None };
+        let cache = self.cache.node(open.node);
+        let is_possible = cache.is_granting()
+            && cache.has(features::LISTS)
+            && matches!(open.backing, Backing::Remote(_))
+            && !open.is_at_home();
+        if !is_possible || here.attr.as_ref()?.size > SMALL_DIRECTORY {
+            return None;
+        }
+        let stretch = self.ask_to_list(open, asker, whole(here.file.clone())).await;
+        let is_all =
+            stretch.1.result.as_ref().map_or_else(|errno| is_away(*errno), |listing| listing.end);
+        is_all.then_some(stretch)
+    }
+
+    async fn ask_to_list(&self, open: &OpenFile, asker: Asker, call: op::ReadDir) -> Stretch {
+        self.cache.later.settled((open.node, open.home)).await;
         self.note_access(open);
-        let stamp = cache.stamp();
-        Ok((stamp, open.backing.call_leased(&open.origin(asker), call).await))
+        let stamp = self.cache.node(open.node).stamp();
+        (stamp, open.backing.call_leased(&open.origin(asker), call).await)
     }
 
     /// Has the home look at what follows while the kernel is given what has come.
@@ -262,6 +296,12 @@ impl Page {
             (entry.name.clone(), entry.ino, entry.kind, offset_after(cookie))
         }));
     }
+}
+
+/// The request for all of a small directory that is not open, with attributes.
+pub(super) fn whole(directory: FileId) -> op::ReadDir {
+    let (directory, limit) = (op::Directory::File(directory), 2 * LISTING_STRETCH);
+    op::ReadDir { directory, cookie: 0, limit, attributes: true }
 }
 
 /// `.` and `..` as far as they come at or after this offset; they are the offsets 1 and 2.

@@ -270,7 +270,7 @@ impl Local {
                 Some((lookup.parent.clone(), self.export.number_of(&lookup.parent)?))
             }
             Operation::ReadDir(read) => {
-                let open = self.opens.find(read.open)?;
+                let open = self.opens.find(read.directory.open()?)?;
                 Some((open.file().clone(), open.number()))
             }
             _ => None,

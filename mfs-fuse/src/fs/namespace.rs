@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Call, DeviceNumber, Entry};
-use mfs::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeId, RenameFlags};
+use mfs::types::{Attr, Errno, FileKind, FileName, InodeNo, NodeId, RenameFlags};
 use mfs::wire::features;
 
 use super::ahead::Missed;
@@ -140,7 +140,7 @@ impl MountedFs {
         request: &Request,
         place: &Place,
         name: &FileName,
-        remove: impl FnOnce(Vec<FileId>) -> C,
+        remove: impl FnOnce(&Changing) -> C,
     ) -> Result<(), Errno> {
         let cache = self.cache.node(place.node);
         let removed = cache.file_of(place.home, name);
@@ -148,7 +148,7 @@ impl MountedFs {
             self.cache.later.settled((place.node, *file)).await;
         }
         let change = self.change_name(place, name);
-        let remove = remove(change.known());
+        let remove = remove(&change);
         let answer = place.backing.call_leased(&request.origin(), remove).await;
         change.end_removed(since_boot(), place.home, name, &answer);
         answer.result.map_err(|errno| self.gone(place, errno))?;
@@ -268,9 +268,12 @@ impl MountedFs {
             _ => self.directory(request, parent).await?,
         };
         let (directory, removed) = (place.file.clone(), name.clone());
-        let unlink = |known| op::Unlink { parent: directory, name: removed, known };
-        self.remove(request, &place, &name, unlink).await?;
         let cache = self.cache.node(place.node);
+        let unlink = |change: &Changing| {
+            let returns = change.victim().is_some_and(|home| self.forgo_handle((place.node, home)));
+            op::Unlink { parent: directory, name: removed, known: change.known(), returns }
+        };
+        self.remove(request, &place, &name, unlink).await?;
         let keeps_names = cache.keeps_names(since_boot(), request.asker.uid, place.reached());
         if cache.has(features::DEFERS) && !keeps_names {
             // With a listing comes the lease to remove the others later. Who has it and was too fast waits for this one alone.
@@ -288,7 +291,8 @@ impl MountedFs {
     ) -> Result<(), Errno> {
         let place = self.directory(request, parent).await?;
         let (parent, removed) = (place.file.clone(), name.clone());
-        let remove = |known| op::RemoveDir { parent, name: removed, known };
+        let remove =
+            |change: &Changing| op::RemoveDir { parent, name: removed, known: change.known() };
         self.remove(request, &place, &name, remove).await
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Not here: whose leases are in the way (`mfs::lease`), and what a client makes of an answer.
 
-use mfs::types::op::{Entry, Operation, Outcome};
+use mfs::types::op::{Directory, Entry, Operation, Outcome};
 use mfs::types::{
     Access, Errno, FileId, FileKind, FileName, Leases, OpenFlags, OpenId, RenameFlags, XattrName,
 };
@@ -203,7 +203,10 @@ impl<'a> Effects<'a> {
             Operation::ListXattr(op) => Self::of_file(Subject::File(&op.file)),
             Operation::RemoveXattr(op) => Self::of_xattr(&op.file, &op.name),
             Operation::ReadDir(op) => Self {
-                directories: smallvec![Subject::Open(op.open)],
+                directories: smallvec![match &op.directory {
+                    Directory::Open(open) => Subject::Open(*open),
+                    Directory::File(file) => Subject::File(file),
+                }],
                 lists_from_start: op.cookie == 0,
                 attributes: op.attributes.then_some(Told::Listed),
                 ..Self::default()
@@ -438,8 +441,12 @@ mod tests {
         assert_eq!(found(OpenFlags::empty(), false), [WRITING]);
         assert_eq!(found(OpenFlags::TRUNCATE, false), [CONTENTS]);
         assert_eq!(found(OpenFlags::empty(), true), [CONTENTS]);
-        let unlink =
-            Operation::from(Unlink { parent: file(b"a"), name: name("x"), known: Vec::new() });
+        let unlink = Operation::from(Unlink {
+            parent: file(b"a"),
+            name: name("x"),
+            known: Vec::new(),
+            returns: false,
+        });
         assert_eq!(Effects::of(&unlink, false).victims[0].leases, PERMISSIONS);
     }
 

@@ -232,8 +232,8 @@ impl Tree for ExportTree {
         open.appends()
     }
 
-    fn is_read_only(open: &OpenFile) -> bool {
-        open.is_read_only()
+    fn is_read_only(&self, directory: &FileId) -> bool {
+        self.export.is_read_only(directory)
     }
 
     fn attr_of_open(open: &OpenFile) -> Result<Attr, Errno> {

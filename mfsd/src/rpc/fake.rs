@@ -363,7 +363,7 @@ impl Tree for FakeTree {
             }
             Operation::GetXattr(_) => return Err(Errno::NoData),
             Operation::ReadDir(op) => {
-                let _ = find(op.open)?;
+                let _ = op.directory.open().map(find).transpose()?;
                 Outcome::Listing(self.listing())
             }
             // Every write appends, so that a second execution shows.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::lease::{ChangeId, Touch};
-use mfs::types::op::{Listing, Open, Operation, Outcome, Write};
+use mfs::types::op::{Listing, Open, Operation, Outcome, Unlink, Write};
 use mfs::types::{
     Access, Attr, Caller, DataVersion, FileId, FileKind, InodeNo, Leases, OpenFlags, OpenId,
 };
@@ -323,6 +323,15 @@ impl<T: Tree> Dispatch<T> {
         }
     }
 
+    /// A client may say with a removal that it does not open the file by itself any more: that need not be asked for then. Only
+    /// of a request that is about to be executed: one that comes twice would take what was granted after it.
+    pub(super) fn take_back_handles(&self, session: &Session<T>, operation: &Operation) {
+        if let Operation::Unlink(Unlink { known, returns: true, .. }) = operation {
+            let files = known.iter().filter_map(|file| self.tree.number_of(file));
+            files.for_each(|ino| self.coherence.has_returned_handle(session.id, ino));
+        }
+    }
+
     /// Guards what is read to be kept, if that is possible.
     fn guard_pages(
         &self,
@@ -402,7 +411,7 @@ impl<T: Tree> Dispatch<T> {
         let is_whole = !directories.is_empty()
             && effects.lists_whole(answer)
             && session.has(features::DEFERS)
-            && !effects.directories.first().is_some_and(|listed| session.is_fixed(*listed));
+            && !effects.directories.first().is_some_and(|listed| self.is_fixed(session, *listed));
         let behind = |ino| if is_whole { defers(ino) } else { Leases::empty() };
         let names = directories.iter().map(|ino| (*ino, Leases::DIRECTORY | behind(*ino)));
         let looked_at = attributes.iter().copied().chain(changed.iter().map(|attr| attr.ino));
@@ -529,6 +538,11 @@ impl<T: Tree> Dispatch<T> {
                 Some(T::file_of(&open).0.clone())
             }
         }
+    }
+
+    /// Whether no names can be changed in a directory.
+    fn is_fixed(&self, session: &Session<T>, directory: Subject<'_>) -> bool {
+        self.file(session, directory).is_some_and(|file| self.tree.is_read_only(&file))
     }
 
     fn has_exact_names(&self, session: &Session<T>, subject: Subject<'_>) -> bool {

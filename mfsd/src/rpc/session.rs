@@ -11,7 +11,6 @@ use mfs::types::{Incarnation, NodeId, OpenId, SessionId};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::effects::Subject;
 use super::lane::Lane;
 use super::limits::Limits;
 use super::lock_waits::LockWaits;
@@ -113,14 +112,6 @@ impl<T: Tree> Session<T> {
     /// Whether a feature that goes with leases is in use.
     pub(super) fn has(&self, feature: u64) -> bool {
         self.features.load(Ordering::Acquire) & feature != 0
-    }
-
-    /// Whether no names can be changed in a directory that it has open.
-    pub(super) fn is_fixed(&self, directory: Subject<'_>) -> bool {
-        let Subject::Open(open) = directory else { return false };
-        // By itself: a file system that does not answer holds up nobody else.
-        let found = self.opens.lock().find(open);
-        found.is_some_and(|open| T::is_read_only(&open))
     }
 
     /// The locks that it holds. Blocks.

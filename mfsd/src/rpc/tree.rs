@@ -205,8 +205,8 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// Whether every write through an open goes to the end of the file.
     fn appends(open: &Self::Open) -> bool;
 
-    /// Whether nothing may be changed in an open directory by who has come to it this way.
-    fn is_read_only(_open: &Self::Open) -> bool {
+    /// Whether nothing may be changed in a directory by who has come to it by this id.
+    fn is_read_only(&self, _directory: &FileId) -> bool {
         false
     }
 

@@ -51,7 +51,8 @@ fn every_operation() -> Vec<Operation> {
         MakeDir { parent: parent.clone(), name: name.clone(), mode: 0 }.into(),
         MakeSymlink { parent: parent.clone(), name: name.clone(), target }.into(),
         Link { file: parent.clone(), parent: parent.clone(), name: name.clone() }.into(),
-        Unlink { parent: parent.clone(), name: name.clone(), known: Vec::new() }.into(),
+        Unlink { parent: parent.clone(), name: name.clone(), known: Vec::new(), returns: false }
+            .into(),
         RemoveDir { parent: parent.clone(), name: name.clone(), known: Vec::new() }.into(),
         Rename {
             parent: parent.clone(),
@@ -69,7 +70,7 @@ fn every_operation() -> Vec<Operation> {
         Flush { open, owner: None }.into(),
         Release { open }.into(),
         Sync { open, data_only: false }.into(),
-        ReadDir { open, cookie: 0, limit: 1, attributes: false }.into(),
+        ReadDir { directory: Directory::Open(open), cookie: 0, limit: 1, attributes: false }.into(),
         StatFsOf { file: parent.clone() }.into(),
         CheckAccess { file: parent.clone(), mode: AccessMode::READ }.into(),
         GetXattr { file: parent.clone(), name: xattr.clone() }.into(),
@@ -178,7 +179,7 @@ async fn workload(peers: &Peers, node: NodeId) -> Result<(), (Errno, &'static st
         lock(LockKind::Unlock).into(),
         Flush { open, owner: Some(LockOwner(3)) }.into(),
         Release { open }.into(),
-        Unlink { parent: file("root"), name: name("c"), known: Vec::new() }.into(),
+        Unlink { parent: file("root"), name: name("c"), known: Vec::new(), returns: false }.into(),
     ];
     for step in steps {
         let name = step.name();

@@ -28,7 +28,7 @@ pub struct Changing {
     /// The directories whose names it changes, and by which ids they were reached.
     reached: Vec<(InodeNo, FileId)>,
     /// The files that it touches and that its request names by their names alone.
-    known: Vec<FileId>,
+    known: Vec<(FileId, InodeNo)>,
     /// The file whose data it may change, beside what is written behind.
     data: Option<(Arc<WriteBehind>, Key)>,
 }
@@ -87,7 +87,15 @@ impl Changing {
 
     /// The files that the request names by their names alone, and of which nothing is used until it is answered.
     pub fn known(&self) -> Vec<FileId> {
-        self.known.clone()
+        self.known.iter().map(|(file, _)| file.clone()).collect()
+    }
+
+    /// The number of that file, if there is just one.
+    pub fn victim(&self) -> Option<InodeNo> {
+        match self.known[..] {
+            [(_, ino)] => Some(ino),
+            _ => None,
+        }
     }
 
     fn reaching<const N: usize>(mut self, directories: [Reached<'_>; N]) -> Self {
@@ -99,7 +107,7 @@ impl Changing {
 
     fn knowing(mut self, files: impl IntoIterator<Item = (FileId, InodeNo)>) -> Self {
         if self.own.is_some() {
-            self.known = files.into_iter().map(|(file, _)| file).collect();
+            self.known = files.into_iter().collect();
         }
         self
     }

@@ -58,7 +58,8 @@ const OF_NAMES: u64 = features::LEASES
     | features::SETTLES
     | features::CHANGES
     | features::PLACES
-    | features::DIRECT;
+    | features::DIRECT
+    | features::LISTS;
 
 /// How often it is looked how much room there is for those.
 const ROOM_LOOK: Duration = Duration::from_secs(2);

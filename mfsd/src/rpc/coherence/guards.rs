@@ -189,6 +189,11 @@ impl Coherence {
         holders.iter().any(|held| held.session == session && held.leases.contains(Leases::HANDLE))
     }
 
+    /// A session gives the lease back without having been asked, and takes no grant of it that is under way.
+    pub(in crate::rpc) fn has_returned_handle(&self, session: SessionId, ino: InodeNo) {
+        self.step(Event::Closed(session, (ino, Leases::HANDLE)));
+    }
+
     /// What keeps the file guarded, if anything does: who writes it waits until all have returned that, the session
     /// that it is done for, too.
     pub(in crate::rpc) fn guarded_for(&self, ino: InodeNo) -> Option<Touch> {

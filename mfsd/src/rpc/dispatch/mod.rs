@@ -394,6 +394,7 @@ impl<T: Tree> Job<T> {
         if std::mem::replace(&mut self.extended, true) {
             return Some(self);
         }
+        self.dispatch.take_back_handles(&self.session, &self.operation);
         let effects = self.effects();
         let mut victims = self.dispatch.victims(&effects);
         victims.extend(self.dispatch.opened_unasked(&effects));

@@ -1,7 +1,9 @@
 //! Leases over real streams: granted with answers, asked back before a change is made.
 
 use mfs::lease::Touch;
-use mfs::types::op::{GetAttr, GetXattr, Opened, Read, ReadDir, Release, SetAttributes, Unlink};
+use mfs::types::op::{
+    Directory, GetAttr, GetXattr, Opened, Read, ReadDir, Release, SetAttributes, Unlink,
+};
 use mfs::types::{InodeNo, Leases, SetAttr, XattrName};
 use mfs::wire::{Recall, ReturnLease};
 
@@ -25,7 +27,12 @@ fn chmod(name: &'static [u8], mode: u16) -> SetAttributes {
 }
 
 fn unlink(name: &'static [u8]) -> Unlink {
-    Unlink { parent: file(ROOT), name: FileName::parse(name).expect("a name"), known: Vec::new() }
+    Unlink {
+        parent: file(ROOT),
+        name: FileName::parse(name).expect("a name"),
+        known: Vec::new(),
+        returns: false,
+    }
 }
 
 fn mode_of(reply: &Reply) -> u16 {
@@ -99,7 +106,8 @@ async fn answers_grant_what_they_tell() {
     assert_eq!(none.result, Err(Failure::File(Errno::NoData)));
     assert_eq!(none.leases, Leases::ATTRIBUTES, "that there is no such attribute");
     assert_eq!(client.told(open(ROOT, 1)).await.leases, Leases::ATTRIBUTES);
-    let list = ReadDir { open: id(1), cookie: 0, limit: 100, attributes: true };
+    let list =
+        ReadDir { directory: Directory::Open(id(1)), cookie: 0, limit: 100, attributes: true };
     assert_eq!(client.told(list.clone()).await.leases, BOTH);
     // An entry whose changes nobody notices: its attributes may not be remembered, those of the others may.
     client.told(create(UNWATCHED, 2)).await;
@@ -130,7 +138,8 @@ async fn who_takes_no_parts_of_listings_is_granted_the_attributes_of_all_or_none
     let (mut client, welcome) = daemon.greeted_with(whole).await;
     assert_eq!(welcome.features, features::LEASES);
     client.told(open(ROOT, 1)).await;
-    let list = ReadDir { open: id(1), cookie: 0, limit: 100, attributes: true };
+    let list =
+        ReadDir { directory: Directory::Open(id(1)), cookie: 0, limit: 100, attributes: true };
     assert_eq!(client.told(list.clone()).await.leases, BOTH);
     client.told(create(UNWATCHED, 2)).await;
     let told = client.told(list).await;
