@@ -223,7 +223,7 @@ impl fuser::Filesystem for Port {
         let (access, asked) = open_flags(flags.0);
         let flags = asked | self.always;
         if let Some(opened) = self.known_open(asker, ino, access, flags) {
-            return Self::answer_known("open", self.open_reply(reply), Ok(opened));
+            return self.answer_open("open", (asker, ino), self.open_reply(reply), opened);
         }
         self.answer("open", self.open_reply(reply), move |fs| async move {
             let request = Request::of(asker);
@@ -231,6 +231,7 @@ impl fuser::Filesystem for Port {
             let opened = fs.unless_missed(asker, ino, open.await);
             if opened.is_ok() {
                 fs.has_opened(asker);
+                fs.prefetch(asker, ino);
             }
             opened
         });
@@ -350,7 +351,7 @@ impl fuser::Filesystem for Port {
     ) {
         let (asker, ino) = (asker(r), ino(number));
         if let Some(fh) = self.fs.known_directory(asker, ino) {
-            return Self::answer_known("opendir", reply, Ok(fh));
+            return self.answer_open("opendir", (asker, ino), reply, fh);
         }
         self.answer("opendir", reply, move |fs| async move {
             fs.unless_missed(asker, ino, fs.opendir(&Request::of(asker), ino).await)

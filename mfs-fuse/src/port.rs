@@ -113,6 +113,19 @@ impl Port {
         reply::finish(name, reply, result);
     }
 
+    /// Answers that a file or directory is open without its home, and then sees to what may be wanted next.
+    pub(crate) fn answer_open<T>(
+        &self,
+        name: &'static str,
+        (asker, ino): (Asker, InodeNo),
+        reply: impl Reply<T>,
+        opened: T,
+    ) {
+        Self::answer_known(name, reply, Ok(opened));
+        let _runtime = self.runtime.enter();
+        eager::at_once(|| self.fs.prefetch(asker, ino));
+    }
+
     /// Tells what a file is like, at once if that is known. Only who is about to read through an open names it
     /// (fs/fuse/file.c): what the kernel keeps of the file, which may be old.
     pub(crate) fn tell_attr<R>(&self, asker: Asker, ino: InodeNo, open: Option<Fh>, reply: R)

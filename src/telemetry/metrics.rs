@@ -225,6 +225,12 @@ metrics! {
     /// Requests of the kernel that could have been so answered, and for which a node that grants leases was asked.
     MOUNT_CACHE_MISSES: Family<{ REMEMBERED.len() }> = "mfs_mount_cache_misses_total",
         Counter, Count, Experimental, Mount, "request" in REMEMBERED;
+    /// Small files and directories of other nodes that were fetched before a program wanted them.
+    MOUNT_PREFETCHES: Counter = "mfs_mount_prefetches_total",
+        Counter, Count, Experimental, Mount;
+    /// Those of them that a program has wanted then.
+    MOUNT_PREFETCHES_USED: Counter = "mfs_mount_prefetches_used_total",
+        Counter, Count, Experimental, Mount;
     /// Operations executed on this node's own files directly (dfsa=1), by operation.
     MOUNT_DIRECT_OPERATIONS: PerOperation = "mfs_mount_direct_operations_total",
         Counter, Count, Stable, Mount, "operation" in Operation::NAMES;

@@ -32,6 +32,7 @@ mod programs;
 mod races;
 mod sizes;
 mod stage;
+mod sweeps;
 mod sys;
 mod turns;
 
@@ -62,6 +63,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("programs", programs::CASES),
     ("races", races::CASES),
     ("sizes", sizes::CASES),
+    ("sweeps", sweeps::CASES),
     ("turns", turns::CASES),
 ];
 
@@ -80,7 +82,7 @@ fn main() -> ExitCode {
     let (mut trials, mut alone) = (Vec::new(), Vec::new());
     let mut names = Vec::new();
     for (about, cases) in ALL {
-        let plays_alone = *about == "messages";
+        let plays_alone = matches!(*about, "messages" | "sweeps");
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {
                 let is_main = matches!(pair, Pair::Remotes | Pair::Direct | Pair::Served);

@@ -115,6 +115,15 @@ impl<'s> Quiet<'s> {
         self.figures()[metric].clone()
     }
 
+    /// Runs a line; by how much it raised these counters of the mount.
+    pub(super) fn raised_by<const N: usize>(&self, line: &str, metrics: [&str; N]) -> [u64; N] {
+        let before = self.figures();
+        self.run(line);
+        let after = self.figures();
+        let count = |figures: &Value, metric| figures[metric].as_u64().expect("a count");
+        metrics.map(|metric| count(&after, metric) - count(&before, metric))
+    }
+
     /// All that the mount counts.
     fn figures(&self) -> Value {
         let json = self.node.run("mfs stats --json");

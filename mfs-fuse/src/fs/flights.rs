@@ -36,15 +36,26 @@ pub(super) struct Flight<'f> {
 impl Flights {
     /// Begins to ask for a file. `None`, later, if another was asking: what is wanted may be remembered now.
     pub(super) async fn begin(&self, key: Key) -> Option<Flight<'_>> {
-        let mut other = match self.under_way.lock().entry(key) {
-            Entry::Occupied(other) => other.get().subscribe(),
-            Entry::Vacant(free) => {
-                free.insert(watch::Sender::new(()));
-                return Some(Flight { flights: self, key });
-            }
+        let mut other = match self.try_begin(key) {
+            Ok(flight) => return Some(flight),
+            Err(other) => other,
         };
         let _ = tokio::time::timeout(LONGEST, other.changed()).await; // either way it is time to look
         None
+    }
+
+    /// The same without waiting.
+    ///
+    /// # Errors
+    /// Another is asking, until that is closed.
+    pub(super) fn try_begin(&self, key: Key) -> Result<Flight<'_>, watch::Receiver<()>> {
+        match self.under_way.lock().entry(key) {
+            Entry::Occupied(other) => Err(other.get().subscribe()),
+            Entry::Vacant(free) => {
+                free.insert(watch::Sender::new(()));
+                Ok(Flight { flights: self, key })
+            }
+        }
     }
 }
 

@@ -104,6 +104,9 @@ impl MountedFs {
             let cache = self.cache.node(place.node);
             let stamp = cache.stamp();
             let brief = self.opens_briefly(request.asker, &place, flags);
+            if brief {
+                cache.note_miss(since_boot(), place.home);
+            }
             let asked = if brief { flags | OpenFlags::BRIEF } else { flags };
             let answer =
                 place.backing.call_leased(&origin, op::Open { flags: asked, ..call.clone() }).await;

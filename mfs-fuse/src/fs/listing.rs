@@ -92,11 +92,15 @@ impl MountedFs {
                     is_known = self.go_on(open, asker, &mut listed, from, &mut page);
                 }
                 if !is_known {
+                    if from == 0 && matches!(open.backing, Backing::Remote(_)) {
+                        self.cache.node(open.node).note_miss(since_boot(), open.home);
+                    }
                     self.fetch(open, asker, from, &mut listed).await?;
                     self.fetch_next(&handle, asker, &mut listed);
                     self.go_on(open, asker, &mut listed, from, &mut page);
                 }
                 drop(flight);
+                self.prefetch(asker, ino);
             }
         }
         Ok(page)

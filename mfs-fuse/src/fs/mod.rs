@@ -41,6 +41,7 @@ pub mod nodes;
 mod own_reads;
 pub mod pages;
 mod points;
+mod prefetch;
 pub mod process;
 pub mod remote;
 mod removed;
@@ -85,6 +86,7 @@ use self::missed::Misses;
 use self::moved::Moves;
 use self::nodes::Nodes;
 use self::points::Points;
+use self::prefetch::Prefetches;
 use self::process::Asker;
 use self::restored::Restored;
 use self::selection::Selections;
@@ -110,6 +112,7 @@ pub struct MountedFs {
     forgotten: Forgotten,
     openings: Openings,
     flights: Flights,
+    prefetches: Prefetches,
     unfinished: Unfinished,
     moves: Moves,
     points: Points,
@@ -191,6 +194,7 @@ impl MountedFs {
             forgotten: Forgotten::default(),
             openings: Openings::default(),
             flights: Flights::default(),
+            prefetches: Prefetches::default(),
             unfinished: Unfinished::default(),
             moves: Moves::default(),
             points: Points::default(),

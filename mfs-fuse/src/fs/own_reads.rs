@@ -16,6 +16,8 @@ use mfs::clock::since_boot;
 use mfs::types::op;
 use mfs::types::{Access, Attr, Errno, InodeNo, OpenFlags};
 
+use super::backing::{Backing, Origin};
+use super::cache::NodeCache;
 use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
 use super::io::Keeps;
@@ -106,12 +108,23 @@ impl MountedFs {
         let (origin, cache) = (open.origin(asker), self.cache.node(open.node));
         let (number, flags) = (open.backing.new_open(), OpenFlags::BRIEF);
         let call = op::Open { file, open: number, access: Access::Read, flags, proof: None };
-        let stamp = cache.stamp();
-        let answer = open.backing.call_leased(&origin, call).await;
-        cache.note_open(since_boot(), stamp, (open.caller().uid, OpenFlags::empty()), &answer);
+        self.open_to_remember(&cache, &open.backing, &origin, call).await;
+    }
+
+    /// Opens a file briefly, for what may be remembered then.
+    pub(super) async fn open_to_remember(
+        &self,
+        cache: &NodeCache,
+        backing: &Backing,
+        origin: &Origin<'_>,
+        call: op::Open,
+    ) {
+        let (stamp, open) = (cache.stamp(), call.open);
+        let answer = backing.call_leased(origin, call).await;
+        cache.note_open(since_boot(), stamp, (origin.caller.uid, OpenFlags::empty()), &answer);
         if answer.result.is_ok_and(|opened| !opened.closed) {
             // Nobody hears of an error: it is gone either way.
-            let _ = open.backing.call(&origin, op::Release { open: number }).await;
+            let _ = backing.call(origin, op::Release { open }).await;
         }
     }
 }

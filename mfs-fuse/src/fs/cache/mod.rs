@@ -21,6 +21,7 @@ mod proofs;
 mod room;
 mod spare;
 mod squashed;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -43,6 +44,7 @@ pub use self::node::{Collecting, NodeCache, Reached};
 pub(super) use self::pattern::{Fetch, First, STRETCH};
 pub use self::proofs::Proven;
 pub(super) use self::squashed::Permission;
+pub(super) use self::sweep::Cursor;
 use super::MountedFs;
 use super::growing::Growing;
 use super::later::Later;

@@ -21,6 +21,7 @@ use super::pattern::Plan;
 use super::proofs::Proven;
 use super::room;
 use super::squashed::{Permission, ROOT};
+use super::sweep::Sweep;
 use super::walk::Walk;
 use crate::fs::ahead::Missed;
 use crate::fs::pages::Pages;
@@ -74,6 +75,7 @@ pub(super) struct Inner {
     /// How often names were looked up in vain here, by directory.
     pub(super) missed: HashMap<InodeNo, Missed>,
     pub(super) walk: Walk,
+    pub(super) sweep: Sweep,
     /// The files whose leases may be of no more use.
     pub(super) spare: Vec<InodeNo>,
 }

@@ -1,0 +1,165 @@
+//! `Sweep`: whether somebody reads his way through many files or directories that are not remembered, as tar(1), grep(1) and
+//! du(1) do, and how many may be fetched ahead of him (`fs::prefetch`).
+//!
+//! Nothing is fetched that has not been earned: by what was missed, and more by what was fetched ahead and then used. So what is
+//! fetched in vain is a small multiple of what is used, whatever programs do.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use mfs::telemetry::metrics::{MOUNT_PREFETCHES, MOUNT_PREFETCHES_USED};
+use mfs::types::InodeNo;
+
+use super::node::NodeCache;
+
+/// So many are missed before it is a sweep; a program that starts opens fewer.
+const BEGINS_AFTER: u32 = 64;
+
+/// What a miss earns, and the use of what was fetched ahead. One of a batch costs about a quarter of a miss.
+const EARNED: (usize, usize) = (2, 4);
+
+/// So many are asked for together at most; and at least, as long as nobody misses any.
+const BATCH: (usize, usize) = (16, 8);
+
+/// Most that is saved up.
+const MOST_CREDIT: usize = 64;
+
+/// A sweep is over when nothing has shown it for so long.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Of so many files it is remembered that they are unused, and of so many directories how far they were fetched.
+const MANY: usize = 16_384;
+
+/// What was seen of a sweep through one node's tree.
+#[derive(Debug, Default)]
+pub(super) struct Sweep {
+    misses: u32,
+    credit: usize,
+    seen: Duration,
+    /// What has not been used yet, and whether it was missed, not fetched ahead.
+    unused: HashMap<InodeNo, bool>,
+    places: HashMap<InodeNo, Cursor>,
+}
+
+/// How far the entries of a directory were considered: once round, from the first file that was used there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::fs) struct Cursor {
+    /// The index of the next one, perhaps beyond the last.
+    pub next: usize,
+    /// How many are left.
+    pub left: usize,
+}
+
+// === impl Sweep ===
+
+impl Sweep {
+    fn miss(&mut self, now: Duration, file: InodeNo) {
+        if now.saturating_sub(self.seen) >= PAUSE {
+            *self = Self::default();
+        }
+        (self.misses, self.seen) = (self.misses.saturating_add(1), now);
+        if self.misses > BEGINS_AFTER {
+            self.add_unused(file, true);
+        }
+    }
+
+    /// A file is used. How many may be fetched now.
+    fn earn(&mut self, now: Duration, file: InodeNo) -> usize {
+        let Some(was_missed) = self.unused.remove(&file) else { return 0 };
+        if !was_missed {
+            MOUNT_PREFETCHES_USED.add_one();
+        }
+        let earned = if was_missed { EARNED.0 } else { EARNED.1 };
+        (self.credit, self.seen) = (MOST_CREDIT.min(self.credit + earned), now);
+        if was_missed || self.credit >= BATCH.1 { self.credit.min(BATCH.0) } else { 0 }
+    }
+
+    fn spend(&mut self, files: &[InodeNo]) {
+        MOUNT_PREFETCHES.add(files.len() as u64);
+        self.credit = self.credit.saturating_sub(files.len());
+        files.iter().for_each(|file| self.add_unused(*file, false));
+    }
+
+    fn add_unused(&mut self, file: InodeNo, was_missed: bool) {
+        if self.unused.len() >= MANY {
+            self.unused.clear();
+        }
+        self.unused.insert(file, was_missed);
+    }
+}
+
+// === impl NodeCache ===
+
+impl NodeCache {
+    /// A file is opened to be read, or a directory listed, for which its home has to be asked.
+    pub(in crate::fs) fn note_miss(&self, now: Duration, file: InodeNo) {
+        self.inner.lock().sweep.miss(now, file);
+    }
+
+    /// Whether [`Self::note_use`] may allow anything.
+    pub(in crate::fs) fn is_unused(&self, file: InodeNo) -> bool {
+        self.inner.lock().sweep.unused.contains_key(&file)
+    }
+
+    /// A file or directory is used. How many may be fetched ahead now.
+    pub(in crate::fs) fn note_use(&self, now: Duration, file: InodeNo) -> usize {
+        self.inner.lock().sweep.earn(now, file)
+    }
+
+    /// These are fetched ahead.
+    pub(in crate::fs) fn note_prefetched(&self, files: &[InodeNo]) {
+        self.inner.lock().sweep.spend(files);
+    }
+
+    /// How far the files of a directory were considered in this sweep.
+    pub(in crate::fs) fn cursor(&self, directory: InodeNo) -> Option<Cursor> {
+        self.inner.lock().sweep.places.get(&directory).copied()
+    }
+
+    /// Notes that.
+    pub(in crate::fs) fn set_cursor(&self, directory: InodeNo, cursor: Cursor) {
+        let places = &mut self.inner.lock().sweep.places;
+        if places.len() >= MANY {
+            places.clear();
+        }
+        places.insert(directory, cursor);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Uses these files, of which those are fetched ahead that follow the last that was. How many were missed, and how
+    /// many fetched ahead.
+    fn read(sweep: &mut Sweep, now: Duration, files: impl Iterator<Item = u64>) -> (usize, usize) {
+        let (mut missed, mut fetched, mut last) = (0, Vec::new(), 0);
+        for number in files {
+            let file = InodeNo::new(number).unwrap();
+            if !fetched.contains(&file) {
+                missed += 1;
+                sweep.miss(now, file);
+            }
+            let next = (last.max(number) + 1..).take(sweep.earn(now, file));
+            let next: Vec<_> = next.filter_map(InodeNo::new).collect();
+            last = next.last().map_or(last, |file| file.get());
+            sweep.spend(&next);
+            fetched.extend(next);
+        }
+        (missed, fetched.len())
+    }
+
+    #[test]
+    fn who_reads_on_misses_nothing_after_a_while() {
+        let mut sweep = Sweep::default();
+        assert_eq!(read(&mut sweep, PAUSE, 1..=64), (64, 0), "as a program that starts");
+        assert_eq!(read(&mut sweep, PAUSE, 65..=1_000).0, 1);
+        assert_eq!(read(&mut sweep, 2 * PAUSE, 10_001..=10_064), (64, 0), "after a pause");
+    }
+
+    #[test]
+    fn what_is_fetched_in_vain_is_bounded_by_what_is_used() {
+        let scattered = (1..=1_064).map(|number| 100 * number);
+        assert_eq!(read(&mut Sweep::default(), PAUSE, scattered), (1_064, 2_000));
+    }
+}

@@ -1,0 +1,174 @@
+//! Fetching ahead of who reads his way through a tree of another node (`cache::sweep`): the small files beside one that he has
+//! opened, and the small directories in one that he has listed. Many are asked for together, by the messages that he would have
+//! caused one after the other; what comes is remembered as if he had.
+//!
+//! Only what he may read for what its mode says, and no file whose time of access would tell that it was read.
+
+use std::sync::Arc;
+
+use mfs::clock::since_boot;
+use mfs::eager;
+use mfs::types::op::{self, DirEntry};
+use mfs::types::{Access, Attr, FileId, FileKind, InodeNo, NodeId, OpenFlags};
+use mfs::wire::{MAX_OPENED, features};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::MountedFs;
+use super::backing::{Backing, Origin};
+use super::cache::{Collecting, Cursor, NodeCache, Reached};
+use super::here::{is_allowed, plain_caller};
+use super::io::is_due;
+use super::listing::{SMALL_DIRECTORY, whole};
+use super::process::Asker;
+
+/// Most that are under way: what a program waits for comes behind them.
+const MOST: usize = 32;
+
+/// The room for what is under way.
+#[derive(Debug)]
+pub(super) struct Prefetches(Arc<Semaphore>);
+
+/// A directory whose entries are all remembered.
+struct Listed {
+    node: NodeId,
+    home: InodeNo,
+    backing: Backing,
+    entries: Arc<Vec<DirEntry>>,
+}
+
+/// A file or directory that is to be fetched.
+struct Wanted {
+    file: FileId,
+    attr: Attr,
+    _room: OwnedSemaphorePermit,
+}
+
+// === impl Prefetches ===
+
+impl Default for Prefetches {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MOST)))
+    }
+}
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// Somebody has opened a file to read it, or a directory: begins to fetch what he is likely to want next, if anything. Within
+    /// the runtime.
+    pub fn prefetch(self: &Arc<Self>, asker: Asker, ino: InodeNo) {
+        let Some((node, home)) = self.home_of(ino) else { return };
+        if self.cache.node(node).is_unused(home) {
+            // He is not waited for, and may be gone before it is there.
+            let (fs, asker) = (Arc::clone(self), Asker { tid: 0, ..asker });
+            // All of a batch go out together.
+            eager::spawn(
+                async move { eager::at_once(|| fs.begin_batch(asker, ino, (node, home))) },
+            );
+        }
+    }
+
+    fn begin_batch(self: &Arc<Self>, asker: Asker, ino: InodeNo, (node, home): (NodeId, InodeNo)) {
+        let (cache, now) = (self.cache.node(node), since_boot());
+        let Some(used) = cache.attr_if_held(now, home) else { return };
+        let directory = match used.kind {
+            FileKind::Directory => Some(ino),
+            _ => cache.believed(now, home).first().map(|at| at.parent),
+        };
+        let Some(listed) = directory.and_then(|ino| self.remembered(asker, ino)) else { return };
+        let wanted = self.choose(asker, &cache, &listed, &used);
+        cache.note_prefetched(&wanted.iter().map(|wanted| wanted.attr.ino).collect::<Vec<_>>());
+        for wanted in wanted {
+            let (fs, backing) = (Arc::clone(self), listed.backing.clone());
+            eager::spawn(async move { fs.fetch_wanted(asker, (node, &backing), wanted).await });
+        }
+    }
+
+    fn remembered(&self, asker: Asker, directory: InodeNo) -> Option<Listed> {
+        let (node, file, home) = self.at_home(&self.inodes.find(directory)?)?;
+        let reached = Reached { home, file: &file };
+        let entries = self.cache.node(node).listing(since_boot(), asker.uid, reached)?;
+        let backing = self.nodes.backing_of(node, &file).ok()?;
+        matches!(backing, Backing::Remote(_)).then_some(Listed { node, home, backing, entries })
+    }
+
+    /// As many of the entries as the use of a file there, or of the directory, has earned; of the same kind.
+    fn choose(&self, asker: Asker, cache: &NodeCache, listed: &Listed, used: &Attr) -> Vec<Wanted> {
+        let (now, entries) = (since_boot(), &listed.entries);
+        let (most, mut wanted) = (cache.note_use(now, used.ino), Vec::new());
+        let is_of_files = used.kind != FileKind::Directory;
+        let mut cursor = cache.cursor(listed.home).filter(|_| is_of_files).unwrap_or_else(|| {
+            let next = entries.iter().position(|entry| entry.ino == used.ino).unwrap_or(0);
+            Cursor { next, left: entries.len() }
+        });
+        while wanted.len() < most
+            && cursor.left > 0
+            && let Some(entry) = cursor.next.checked_rem(entries.len()).map(|at| &entries[at])
+            && let Ok(room) = Arc::clone(&self.prefetches.0).try_acquire_owned()
+        {
+            cursor = Cursor { next: cursor.next + 1, left: cursor.left - 1 };
+            if entry.kind == used.kind
+                && let Some((file, home)) = cache.file_of(listed.home, &entry.name)
+                && let Some(attr) = cache.attr_if_held(now, home)
+                && self.is_worth_fetching(asker, listed.node, (&file, &attr), used)
+            {
+                wanted.push(Wanted { file, attr, _room: room });
+            }
+        }
+        if is_of_files {
+            cache.set_cursor(listed.home, cursor);
+        }
+        wanted
+    }
+
+    fn is_worth_fetching(
+        &self,
+        asker: Asker,
+        node: NodeId,
+        (file, attr): (&FileId, &Attr),
+        used: &Attr,
+    ) -> bool {
+        let (cache, now, home) = (self.cache.node(node), since_boot(), attr.ino);
+        if !is_allowed(attr, asker, false) {
+            return false;
+        }
+        if attr.kind == FileKind::Directory {
+            return cache.has(features::LISTS)
+                && attr.size <= SMALL_DIRECTORY
+                && is_allowed(attr, asker, true)
+                && cache.listing(now, asker.uid, Reached { home, file }).is_none();
+        }
+        // What is due to get a new one still, although it has been read, lies where that time is not kept (`noatime`).
+        let is_unkept = (1..=u64::from(MAX_OPENED)).contains(&used.size) && is_due(used);
+        cache.opens_briefly(now, home, |attr| is_unkept || !is_due(attr))
+            && cache.reading(now, home).is_none()
+    }
+
+    /// Without effect if it fails: then who wants it asks for it.
+    async fn fetch_wanted(
+        &self,
+        asker: Asker,
+        (node, backing): (NodeId, &Backing),
+        wanted: Wanted,
+    ) {
+        let (cache, home, caller) = (self.cache.node(node), wanted.attr.ino, plain_caller(asker));
+        let Ok(_flight) = self.flights.try_begin((node, home)) else { return };
+        self.cache.later.settled((node, home)).await;
+        let (origin, stamp, file) =
+            (Origin::of(asker, &caller), cache.stamp(), wanted.file.clone());
+        if wanted.attr.kind == FileKind::Directory {
+            let answer = backing.call_leased(&origin, whole(file)).await;
+            let Ok(listing) = &answer.result else { return };
+            let (directory, from_start) =
+                (Reached { home, file: &wanted.file }, Collecting::default());
+            let (now, leases) = (since_boot(), answer.leases);
+            cache.note_listing(now, stamp, directory, listing, leases, &mut Some(from_start));
+            answer.changed.iter().for_each(|attr| cache.note_changed(now, stamp, attr));
+        } else {
+            let (open, flags) = (backing.new_open(), OpenFlags::BRIEF);
+            let call = op::Open { file, open, access: Access::Read, flags, proof: None };
+            self.open_to_remember(&cache, backing, &origin, call).await;
+        }
+        self.cache.trim();
+    }
+}

@@ -1,0 +1,69 @@
+//! Programs that go through many files of another node, as tar(1), grep(1) and rm(1) do: what the mount fetches ahead
+//! for them, by its own counters, and that nobody can tell.
+
+use super::messages::Quiet;
+use super::stage::{Two, cases};
+
+cases! {
+    REMOTE:
+        who_reads_file_after_file_finds_the_next_ones_there,
+        what_was_fetched_ahead_is_as_new_as_its_file,
+        nothing_is_fetched_ahead_whose_time_of_access_would_tell,
+        who_lists_a_tree_finds_the_next_directories_there,
+        what_was_read_is_removed_without_a_recall;
+}
+
+/// What was fetched ahead, and how much of it was used.
+const PREFETCHES: [&str; 2] = ["mfs_mount_prefetches_total", "mfs_mount_prefetches_used_total"];
+
+/// Runs shell in the case's directory at its home.
+fn at_home(two: &Two<'_>, line: &str) -> String {
+    let (home, directory) = two.home();
+    home.run(&format!("cd {} && {line}", directory.display()))
+}
+
+/// 400 files that hold their names, whose times of access reading would not change (`relatime`, mount(8)).
+fn given_files(two: &Two<'_>) {
+    at_home(two, "for n in $(seq 400); do echo $n >$n; done && touch -a -d tomorrow *");
+}
+
+fn who_reads_file_after_file_finds_the_next_ones_there(two: &Two<'_>) {
+    given_files(two);
+    let line = "test $(cat $(ls -U) | sort -u | wc -l) = 400";
+    let [fetched, used] = Quiet::mount(two).raised_by(line, PREFETCHES);
+    assert!(used > 150 && fetched <= 400, "{used} of {fetched} were used");
+}
+
+fn what_was_fetched_ahead_is_as_new_as_its_file(two: &Two<'_>) {
+    given_files(two);
+    let quiet = Quiet::mount(two);
+    let [fetched, used] = quiet.raised_by("cat $(ls -U | head -n 200) >/dev/null", PREFETCHES);
+    assert!(fetched > used, "{used} of {fetched} were used");
+    at_home(two, "for n in $(seq 400); do echo new 1<>$n; done");
+    assert_eq!(quiet.run("cat * | sort -u"), "new");
+}
+
+fn nothing_is_fetched_ahead_whose_time_of_access_would_tell(two: &Two<'_>) {
+    let quiet = Quiet::mount(two);
+    let make = "for n in $(seq 400); do echo $n >disk/$n; done && touch -a -d @1000 disk/*";
+    at_home(two, &format!("mkdir disk && mount -t tmpfs -o relatime disk disk && {make}"));
+    quiet.run("cd disk && cat $(ls -U | head -n 200) >/dev/null");
+    let unread = at_home(two, "stat -c %X disk/* | grep -cx 1000; umount -l disk");
+    assert_eq!(unread, "200");
+}
+
+fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {
+    at_home(two, "bash -c 'mkdir -p {1..60}/{1..5} && touch {1..60}/{1..5}/f'");
+    let line = "test $(find -name f | wc -l) = 300";
+    let [fetched, used] = Quiet::mount(two).raised_by(line, PREFETCHES);
+    assert!(used > 100 && fetched <= 360, "{used} of {fetched} were used");
+}
+
+/// A recall would be a second round trip for each.
+fn what_was_read_is_removed_without_a_recall(two: &Two<'_>) {
+    at_home(two, "for n in $(seq 50); do echo $n >$n; done");
+    let quiet = Quiet::mount(two);
+    quiet.run("cat * >/dev/null");
+    let [recalls] = quiet.raised_by("rm *", ["mfs_client_recalls_received_total"]);
+    assert!(recalls < 25, "{recalls} recalls for 50 files");
+}
