@@ -13,6 +13,7 @@ use mfs::net::local::MountExport;
 use mfs::types::{ExportId, KernelFeature, NodeId};
 use mfs_proto::v1::cluster_server::ClusterServer;
 use mfs_proto::v1::enrol_server::EnrolServer;
+pub(super) use mfs_proto::v1::files_server::SERVICE_NAME as FILES;
 use mfs_proto::v1::jobs_server::JobsServer;
 use mfs_proto::v1::moving_locks_server::MovingLocksServer;
 use tokio::net::TcpListener;
