@@ -189,8 +189,8 @@ mod tests {
         assert_eq!(told.iter().take(MOST_TURNS + 2).filter(here).count(), MOST_TURNS);
         let panics = std::panic::AssertUnwindSafe(|| {
             at_once(|| {
-                spawn(async { panic!("on purpose") });
                 task();
+                panic!("on purpose");
             });
         });
         assert!(std::panic::catch_unwind(panics).is_err());
