@@ -136,7 +136,7 @@ impl OpenFile {
     /// it was written.
     ///
     /// # Errors
-    /// As [`Self::write`]. Programs were told already that what was stored or kept back is written: of that nothing is
+    /// As `write`. Programs were told already that what was stored or kept back is written: of that nothing is
     /// left out without an error.
     pub fn write_in_order(&self, caller: &Caller, write: &op::Write) -> Result<Written, Errno> {
         let is_answered = write.pages || write.known.is_some() || !write.more.is_empty();

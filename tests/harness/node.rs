@@ -50,7 +50,7 @@ impl<'a> Node<'a> {
         command
     }
 
-    /// Runs a line of shell inside it. After [`LONGEST`] it is ended with status 124.
+    /// Runs a line of shell inside it. After `LONGEST` it is ended with status 124.
     pub fn try_run(&self, line: &str) -> Ran {
         let mut command = self.command("timeout");
         command.args(["--kill-after", "5", LONGEST, "sh", "-c", line]);
