@@ -44,7 +44,7 @@ impl FdBudget {
         Self(Arc::new(Share { limit, taken: AtomicUsize::new(0), whole: None, is_spare: false }))
     }
 
-    /// Half of what the process may open (RLIMIT_NOFILE), but for a reserve; see [`Self::beside`] for the other half.
+    /// Half of what the process may open (RLIMIT_NOFILE), but for a reserve; see `beside` for the other half.
     pub fn of_process() -> Self {
         let most = rustix::process::getrlimit(Resource::Nofile).current.unwrap_or(1 << 20);
         let most = usize::try_from(most).unwrap_or(usize::MAX).saturating_sub(Self::RESERVED);
