@@ -48,8 +48,14 @@ fn nothing_is_fetched_ahead_whose_time_of_access_would_tell(two: &Two<'_>) {
     let make = "for n in $(seq 400); do echo $n >disk/$n; done && touch -a -d @1000 disk/*";
     at_home(two, &format!("mkdir disk && mount -t tmpfs -o relatime disk disk && {make}"));
     quiet.run("cd disk && cat $(ls -U | head -n 200) >/dev/null");
-    let unread = at_home(two, "stat -c %X disk/* | grep -cx 1000; umount -l disk");
+    let unread = at_home(two, "stat -c %X disk/* | grep -cx 1000");
+    // In the same file system others are fetched: else none would have been in any case.
+    let others = "for n in $(seq 400); do echo $n >$n; done && touch -a -d tomorrow *";
+    at_home(two, &format!("mkdir disk/others && cd disk/others && {others} && sleep 1.2"));
+    let [fetched, _] = quiet.raised_by("cd disk/others && cat $(ls -U) >/dev/null", PREFETCHES);
+    at_home(two, "umount -l disk");
     assert_eq!(unread, "200");
+    assert!(fetched > 0);
 }
 
 fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {
