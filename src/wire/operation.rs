@@ -400,10 +400,10 @@ fn decode_on_open(body: Body) -> Result<Operation, Undecodable> {
             }
             let most = u64::from(op::ReadDir::MAX_ENTRIES);
             field::at_most("read_dir.limit", u64::from(o.limit), most)?;
-            let directory = if o.open == 0 && !o.file.is_empty() {
-                op::Directory::File(field::file("read_dir.file", &o.file)?)
-            } else {
-                op::Directory::Open(field::open("read_dir.open", o.open)?)
+            let directory = match (o.open, o.file.is_empty()) {
+                (open, true) => op::Directory::Open(field::open("read_dir.open", open)?),
+                (0, false) => op::Directory::File(field::file("read_dir.file", &o.file)?),
+                _ => return Err(Malformed::new("read_dir.file", Problem::Contradiction).into()),
             };
             op::ReadDir { directory, cookie: o.cookie, limit: o.limit, attributes: o.attributes }
                 .into()

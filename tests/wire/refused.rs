@@ -200,6 +200,8 @@ fn numbers_beyond_their_range() {
             v1::ReadDir { open: 1, cookie: 0, limit, attributes: false, ..v1::ReadDir::default() };
         names("read_dir.limit", around(Body::ReadDir(list), false));
     }
+    let both = v1::ReadDir { open: 1, file: id(), limit: 1, ..v1::ReadDir::default() };
+    names("read_dir.file", around(Body::ReadDir(both), true));
     let proof = vec![0; OpenProof::MAX_LEN + 1].into();
     names("open.proof", around(Body::Open(v1::Open { proof, ..open() }), false));
     let make = v1::MakeDir { parent: id(), name: "d".into(), mode: 0o10000 };
