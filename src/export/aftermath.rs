@@ -21,11 +21,11 @@ use crate::types::{Attr, Caller, Errno, FileId, FileKind, FileName, OpenFlags};
 
 impl Export {
     /// Whether nothing may be changed in a directory by anybody who has come to it by this id: it is mounted so there.
+    /// Where that cannot be found out, it is taken to be.
     pub fn is_read_only(&self, directory: &FileId) -> bool {
         let Ok(Node::File(found)) = self.tree.find(directory) else { return true };
-        // Where that is not known, neither.
-        let stat = rustix::fs::fstatvfs(&found);
-        stat.is_ok_and(|stat| stat.f_flag.contains(StatVfsMountFlags::RDONLY))
+        let stat = rustix::fs::fstatvfs(&found).ok();
+        stat.is_none_or(|stat| stat.f_flag.contains(StatVfsMountFlags::RDONLY))
     }
 
     /// The file that has a name, if there is one.
