@@ -103,7 +103,7 @@ impl Export {
         let setting = self.tree.kernel_leases.setting.lock();
         let (lease, fd) = self.lease(open, FileLease::Read)?;
         let used = match &self.tree.opens.all(open.file())[..] {
-            [_] => match is_open_elsewhere(fd.as_fd(), true) {
+            [_] => match is_read_elsewhere(fd.as_fd()) {
                 Ok(true) => LocalUse::Reads,
                 Ok(false) => LocalUse::None,
                 // Who reads for this lease's holder would wait for it, and he for them.
@@ -227,16 +227,20 @@ pub(super) fn is_open_for_writing(fd: BorrowedFd<'_>) -> io::Result<bool> {
 }
 
 /// Whether the file is open elsewhere: in another process of this machine, or through another descriptor that
-/// was opened by itself. By such a lease as well, which only the single one gets. `leased`: the descriptor
-/// holds one for reading, and keeps it.
+/// was opened by itself. By such a lease as well, which only the single one gets. The descriptor holds none.
+///
+/// # Errors
+/// Those of fcntl(2).
+pub(super) fn is_open_elsewhere(fd: BorrowedFd<'_>) -> io::Result<bool> {
+    is_refused(fd, FileLease::Write)
+}
+
+/// The same by a descriptor that has just got a lease for reading, on which nobody relies yet, and keeps it.
 ///
 /// # Errors
 /// Those of fcntl(2). `WouldBlock`: somebody waits to write by now, so that the stronger lease stays until it is given
 /// back.
-pub(super) fn is_open_elsewhere(fd: BorrowedFd<'_>, leased: bool) -> io::Result<bool> {
-    if !leased {
-        return is_refused(fd, FileLease::Write);
-    }
+fn is_read_elsewhere(fd: BorrowedFd<'_>) -> io::Result<bool> {
     let single = sys::set_lease(fd, FileLease::Write)?;
     if single && !sys::set_lease(fd, FileLease::Read)? {
         return Err(io::ErrorKind::WouldBlock.into());

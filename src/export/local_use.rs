@@ -4,6 +4,9 @@
 //! The kernel counts the opens of a file for leases of its own (fcntl(2), F_SETLEASE), and compares the count
 //! with that of the descriptor that asks. So it can be told while this process has the file open once; with
 //! more, whether somebody writes it, as long as none of its own does.
+//!
+//! A lease for reading that somebody relies on is not made stronger to ask: with a writer who came just then it could not be
+//! made weaker again. Its holder, who opens the file in order to give it back, would wait for it, and it for him.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
@@ -64,9 +67,12 @@ pub(super) fn of(own: &[Arc<OwnedFd>], is_leased: impl Fn(&Arc<OwnedFd>) -> bool
         mode != Ok(OFlags::RDONLY)
     };
     let Some(one) = own.first() else { return LocalUse::Unknown };
+    if own.iter().any(is_leased) {
+        return LocalUse::Unwritten;
+    }
     let is_single = own.len() == 1;
     if is_single {
-        match kernel_lease::is_open_elsewhere(one.as_fd(), is_leased(one)) {
+        match kernel_lease::is_open_elsewhere(one.as_fd()) {
             Ok(true) => {}
             Ok(false) => return LocalUse::None,
             Err(_) => return LocalUse::Unknown,
@@ -74,10 +80,6 @@ pub(super) fn of(own: &[Arc<OwnedFd>], is_leased: impl Fn(&Arc<OwnedFd>) -> bool
     }
     if own.iter().any(writes) {
         return if is_single { LocalUse::Writes } else { LocalUse::Unknown };
-    }
-    if own.iter().any(is_leased) {
-        // Nobody writes it then.
-        return if is_single { LocalUse::Reads } else { LocalUse::Unwritten };
     }
     match kernel_lease::is_open_for_writing(one.as_fd()) {
         Ok(true) => LocalUse::Writes,

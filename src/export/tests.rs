@@ -181,8 +181,8 @@ fn who_waits_to_write_a_leased_file_is_told_of() {
     drop(writer);
     let (lease, used) = export.lease_for_reading(&opened).unwrap();
     assert_eq!(used, LocalUse::None);
+    assert_eq!(export.local_use(&file, 1), LocalUse::Unwritten, "to tell takes a stronger lease");
     let reader = std::fs::File::open(&path).unwrap();
-    assert_eq!(export.local_use(&file, 1), LocalUse::Reads, "and the lease is as it was");
     // The open ends, the lease does not; and what is removed meanwhile can be opened through it.
     drop(opened);
     export.call(&caller, op::Release { open }, opens).unwrap();

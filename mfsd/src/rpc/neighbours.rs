@@ -43,6 +43,8 @@ struct Neighbour {
     hold: Option<ChangeHold>,
     /// Processes that were seen to open it and not to close it, while it could not be told.
     openers: HashSet<i32>,
+    /// A reader was found who is none of these, and not found to be gone.
+    has_old_reader: bool,
 }
 
 // === impl Neighbours ===
@@ -52,12 +54,14 @@ impl Neighbours {
         self.files.lock().get(&ino).map(|neighbour| neighbour.file.clone())
     }
 
-    fn set(&self, coherence: &Arc<Coherence>, ino: InodeNo, used: Leases) {
+    /// Takes note of what was seen of a file; as far as that tells nothing, `if_unknown` is used.
+    fn set(&self, coherence: &Arc<Coherence>, ino: InodeNo, seen: LocalUse, if_unknown: Leases) {
         let mut files = self.files.lock();
-        let Some(neighbour) = files.get_mut(&ino).filter(|neighbour| neighbour.used != used) else {
+        let Some(neighbour) = files.get_mut(&ino) else { return };
+        let used = neighbour.judge(seen, if_unknown);
+        if std::mem::replace(&mut neighbour.used, used) == used {
             return;
-        };
-        neighbour.used = used;
+        }
         let hold = (!used.is_empty()).then(|| coherence.change_for_long(None, vec![(ino, used)]));
         // The new one before the old one ends.
         drop(std::mem::replace(&mut neighbour.hold, hold));
@@ -82,7 +86,26 @@ impl Neighbours {
 impl Neighbour {
     fn unused(file: &FileId) -> Self {
         let file = file.clone();
-        Self { file, used: Leases::empty(), hold: None, openers: HashSet::new() }
+        let (used, openers) = (Leases::empty(), HashSet::new());
+        Self { file, used, hold: None, openers, has_old_reader: false }
+    }
+
+    /// What no node may keep of a file that is used so; as far as that is not known, `if_unknown`.
+    fn judge(&mut self, seen: LocalUse, if_unknown: Leases) -> Leases {
+        match seen {
+            LocalUse::None => {
+                self.has_old_reader = false;
+                Leases::empty()
+            }
+            LocalUse::Reads => {
+                self.has_old_reader |= self.openers.is_empty();
+                Leases::DATA_WRITE
+            }
+            LocalUse::Writes => Leases::DATA,
+            LocalUse::Unwritten if self.has_old_reader => Leases::DATA_WRITE,
+            LocalUse::Unwritten => if_unknown.intersection(Leases::DATA_WRITE),
+            LocalUse::Unknown => if_unknown,
+        }
     }
 }
 
@@ -97,14 +120,14 @@ impl<T: Tree> Dispatch<T> {
             return;
         }
         let _looking = self.neighbours.looking.lock();
-        let used = match known() {
+        let (seen, before) = match known() {
             // It may be over.
-            Some(used) => in_the_way(self.tree.local_use(file, 1), used),
-            None => in_the_way(self.tree.local_use(file, LOOKS), Leases::empty()),
+            Some(used) => (self.tree.local_use(file, 1), used),
+            None => (self.tree.local_use(file, LOOKS), Leases::empty()),
         };
         let new = || Neighbour::unused(file);
         self.neighbours.files.lock().entry(ino).or_insert_with(new);
-        self.neighbours.set(&self.coherence, ino, used);
+        self.neighbours.set(&self.coherence, ino, seen, before);
     }
 
     /// Looks who uses a file beside this daemon that was in use by nobody, and cannot be guarded: somebody may have
@@ -113,25 +136,24 @@ impl<T: Tree> Dispatch<T> {
         let _looking = self.neighbours.looking.lock();
         let is_unused = |neighbour: &Neighbour| neighbour.used.is_empty();
         if self.neighbours.files.lock().get(&ino).is_some_and(is_unused) {
-            let used = in_the_way(self.tree.local_use(file, 1), Leases::empty());
-            self.neighbours.set(&self.coherence, ino, used);
+            let seen = self.tree.local_use(file, 1);
+            self.neighbours.set(&self.coherence, ino, seen, Leases::empty());
         }
     }
 
     /// Takes note of who uses a file beside this daemon, if that is known only now. To be called when its opens
     /// are noticed.
-    pub(super) fn note_beside(&self, ino: InodeNo, file: &FileId, used: LocalUse) {
-        if matches!(used, LocalUse::Unknown | LocalUse::Unwritten) {
+    pub(super) fn note_beside(&self, ino: InodeNo, file: &FileId, seen: LocalUse) {
+        if matches!(seen, LocalUse::Unknown | LocalUse::Unwritten) {
             return;
         }
-        let used = in_the_way(used, Leases::empty());
         let mut files = self.neighbours.files.lock();
         if files.contains_key(&ino) {
             return;
         }
         files.insert(ino, Neighbour::unused(file));
         drop(files);
-        self.neighbours.set(&self.coherence, ino, used);
+        self.neighbours.set(&self.coherence, ino, seen, Leases::empty());
     }
 
     /// Local processes have opened or closed files.
@@ -156,8 +178,8 @@ impl<T: Tree> Dispatch<T> {
 
     fn look_again(&self, ino: InodeNo, file: &FileId, if_unknown: Leases) {
         let _looking = self.neighbours.looking.lock();
-        let used = in_the_way(self.tree.local_use(file, LOOKS), if_unknown);
-        self.neighbours.set(&self.coherence, ino, used);
+        let seen = self.tree.local_use(file, LOOKS);
+        self.neighbours.set(&self.coherence, ino, seen, if_unknown);
     }
 
     /// Looks again at what is used, and forgets what no node keeps pages of. To be called at intervals.
@@ -180,13 +202,23 @@ impl<T: Tree> Dispatch<T> {
     }
 }
 
-/// What no node may keep of a file that is used so; as far as that is not known, `if_unknown`.
-const fn in_the_way(used: LocalUse, if_unknown: Leases) -> Leases {
-    match used {
-        LocalUse::None => Leases::empty(),
-        LocalUse::Reads => Leases::DATA_WRITE,
-        LocalUse::Writes => Leases::DATA,
-        LocalUse::Unwritten => if_unknown.intersection(Leases::DATA_WRITE),
-        LocalUse::Unknown => if_unknown,
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn who_reads_since_before_is_not_forgotten_when_another_closes_the_file() {
+        let nobody = Leases::empty();
+        let mut file = Neighbour::unused(&FileId::from_bytes(Bytes::from_static(b"f")).unwrap());
+        assert_eq!(file.judge(LocalUse::Unwritten, nobody), nobody);
+        assert_eq!(file.judge(LocalUse::Reads, nobody), Leases::DATA_WRITE);
+        assert_eq!(file.judge(LocalUse::Unwritten, nobody), Leases::DATA_WRITE);
+        assert_eq!(file.judge(LocalUse::None, nobody), nobody);
+        file.openers.insert(7);
+        assert_eq!(file.judge(LocalUse::Reads, Leases::DATA), Leases::DATA_WRITE);
+        file.openers.clear();
+        assert_eq!(file.judge(LocalUse::Unwritten, nobody), nobody, "he was seen to go");
     }
 }
