@@ -17,8 +17,8 @@ use crate::clock::since_boot;
 use crate::sync::Mutex;
 use crate::types::FileId;
 
-/// How long a peer has at most from its lookup to its open.
-pub(super) const SOON: Duration = Duration::from_secs(2);
+/// How long a peer has at most from its lookup to its open; on a busy node its program waits for a processor in between.
+pub(super) const SOON: Duration = Duration::from_secs(5);
 
 /// Most files kept at a time. Who misses a file by this is told so and asks again.
 const MOST: usize = 512;

@@ -22,8 +22,9 @@ use mfs::types::{Errno, InodeNo};
 use super::MountedFs;
 use super::process::Asker;
 
-/// How long a thread takes at most from one request of a system call to the next.
-const SOON: Duration = Duration::from_secs(1);
+/// How long a thread takes at most to look up its path once more. Each name in it is a round trip then, after which the
+/// thread waits for a processor.
+const SOON: Duration = Duration::from_secs(5);
 
 /// The threads that have missed a file, by their number in the kernel.
 #[derive(Debug, Default)]
