@@ -182,7 +182,10 @@ fn who_waits_to_write_a_leased_file_is_told_of() {
     let (lease, used) = export.lease_for_reading(&opened).unwrap();
     assert_eq!(used, LocalUse::None);
     assert_eq!(export.local_use(&file, 1), LocalUse::Unwritten, "to tell takes a stronger lease");
+    drop(lease);
     let reader = std::fs::File::open(&path).unwrap();
+    let (lease, used) = export.lease_for_reading(&opened).unwrap();
+    assert_eq!(used, LocalUse::Reads);
     // The open ends, the lease does not; and what is removed meanwhile can be opened through it.
     drop(opened);
     export.call(&caller, op::Release { open }, opens).unwrap();
