@@ -1,4 +1,4 @@
-//! Named points in the code at which a test has this process killed, stopped or held, or its connection cut: what
+//! Named points in the code at which a test has this process killed, stopped, held or slowed, or its connection cut: what
 //! that leaves behind is tried at each of them on purpose, and not by luck.
 //!
 //! They exist in builds with debug assertions only. A release build has no point, and no way to arm one.
@@ -11,6 +11,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use rustix::process::{Signal, getpid, kill_process};
 
@@ -39,6 +40,8 @@ pub enum Point {
     Received,
     /// A mount has forgotten what a recall asks for, and has not said so.
     Recalled,
+    /// A mount is about to have the kernel drop pages.
+    Drop,
     /// The home of a job that moves is about to tell the new node to let it go.
     LetGo,
 }
@@ -52,12 +55,17 @@ enum Fate {
     Stop,
     /// This thread alone stands still until somebody has written to [`GO_ON`].
     Hold,
+    /// This thread stands still for [`LAG`], as if it had lost its processor.
+    Lag,
     /// The connection that the point is about breaks.
     Cut,
 }
 
 /// A FIFO that a test has made.
 const GO_ON: &str = "/run/mfs/go-on";
+
+/// Longer than a message and a program's answer to it take.
+const LAG: Duration = Duration::from_millis(100);
 
 /// A point that is armed. It goes off once.
 #[derive(Debug)]
@@ -106,6 +114,11 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
                 let _ = std::fs::read(GO_ON);
                 continue;
             }
+            Fate::Lag => {
+                #[allow(clippy::disallowed_methods)] // to be late is its purpose
+                std::thread::sleep(LAG);
+                continue;
+            }
             Fate::Cut => {
                 is_cut = true;
                 continue;
@@ -120,7 +133,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -132,6 +145,7 @@ impl Point {
         Self::Sent,
         Self::Received,
         Self::Recalled,
+        Self::Drop,
         Self::LetGo,
     ];
 
@@ -155,6 +169,7 @@ impl fmt::Display for Point {
             Self::Sent => "sent",
             Self::Received => "received",
             Self::Recalled => "recalled",
+            Self::Drop => "drop",
             Self::LetGo => "let-go",
         })
     }
@@ -193,6 +208,7 @@ impl FromStr for Armed {
                 "kill" => Fate::Kill,
                 "stop" => Fate::Stop,
                 "hold" => Fate::Hold,
+                "lag" => Fate::Lag,
                 "cut" if point.is_of_connection() => Fate::Cut,
                 _ => return Err(wrong()),
             },

@@ -1,4 +1,4 @@
-//! mfsd is killed, and a mount is frozen, at named points of the code (`mfs::failpoint`).
+//! mfsd is killed, and a mount is frozen or slowed, at named points of the code (`mfs::failpoint`).
 
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -234,4 +234,44 @@ fn a_mount_frozen_between_recall_and_acknowledgement_shows_nothing_old() {
     assert_eq!(n3.run("stat -c %a /data/f"), "640");
     n1.run("pkill -CONT -x mount.mfs");
     assert_eq!(n1.run("stat -c %a /mfs/n3/data/f"), "640");
+}
+
+/// The first reading of a mapping crosses a recall, and the program reads its page again faster than that is dropped: the lease
+/// comes back all the same.
+#[test]
+fn a_mount_that_is_slow_to_drop_pages_answers_a_recall() {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    n3.run("truncate -s 1M /data/f && mkfifo /run/mfs/go-on");
+    n3.kill_daemon();
+    n3.start_failing("apply:Read=hold");
+    // First all pages are dropped, then what that reading has brought.
+    n1.run("umount /mfs && MFS_FAIL=drop@2=lag mount /mfs");
+    let start = |node: Node<'_>, line: &str| node.command("sh").args(["-c", line]).spawn().unwrap();
+    let handle_of_n1 = || {
+        let held: Value = serde_json::from_str(&n3.run("mfs why /data/f --json")).unwrap();
+        let leases = held["leases"].as_array().unwrap().clone();
+        leases.into_iter().find(|lease| lease["leases"].to_string().contains("handle"))
+    };
+    eventually("n1 may open it unasked", LONG, || {
+        n1.run(": </mfs/n3/data/f");
+        handle_of_n1().is_some()
+    });
+    let reader = start(
+        n1,
+        "timeout 60 python3 -c \"import mmap; file = open('/mfs/n3/data/f'); \
+         pages = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ); pages.madvise(mmap.MADV_RANDOM)\n\
+         while not pages[0]: pass\"",
+    );
+    let holds = "exec 3>/run/mfs/go-on; touch /tmp/held; until [ -e /tmp/go ]; do sleep 0.05; done";
+    let holder = start(n3, holds);
+    eventually("the reading is held", LONG, || n3.try_run("test -e /tmp/held").status.success());
+    let writer = start(n2, "printf x 1<>/mfs/n3/data/f");
+    eventually("n1 is asked", LONG, || handle_of_n1().is_none_or(|held| held["asked_ms"].is_u64()));
+    n3.run("touch /tmp/go");
+    for mut child in [holder, writer, reader] {
+        assert!(child.wait().unwrap().success());
+    }
+    let figures: Value = serde_json::from_str(&n3.run("mfs stats --json")).unwrap();
+    assert_eq!(figures["daemon"]["metrics"]["mfs_server_recalls_unanswered_total"], 0);
 }

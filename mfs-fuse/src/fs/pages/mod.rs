@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mfs::client::Returns;
 use mfs::clock::since_boot;
+use mfs::failpoint::{self, Point};
 use mfs::sync::Mutex;
 use mfs::types::op::ReadData;
 use mfs::types::{DataVersion, FileName, InodeNo, Leases, NodeId};
@@ -146,9 +147,10 @@ impl Pages {
         opens: bool,
     ) -> Filling {
         let range = offset..offset.saturating_add(u64::from(size));
-        let leased = opens || self.files.lock().get(&key).is_some_and(FilePages::is_leased);
-        let turn = if leased { None } else { self.turn(key.0).acquire_owned().await.ok() };
+        let is_held = |file: &FilePages| file.is_leased() || file.is_asked_back();
         loop {
+            let leased = opens || self.files.lock().get(&key).is_some_and(is_held);
+            let turn = if leased { None } else { self.turn(key.0).acquire_owned().await.ok() };
             let start = self.files.lock().entry(key).or_default().begin(ino, &range);
             match start {
                 Start::Now(fill) => {
@@ -156,6 +158,7 @@ impl Pages {
                     return Filling { pages, key, fill, _turn: turn, ended: false };
                 }
                 Start::After(returned) => {
+                    drop(turn); // the return may wait for a READ that needs it
                     let _ = returned.await; // dropped: it is over in another way
                 }
             }
@@ -441,6 +444,7 @@ impl Pages {
             }
             Step::Drop(numbers, ranges) => {
                 drop(files);
+                failpoint::reach(Point::Drop, || "");
                 for ino in numbers {
                     for range in &ranges {
                         self.drop_pages(ino, range);

@@ -75,6 +75,8 @@ pub(super) struct FilePages {
     phase: Phase,
     /// What is to be given back.
     recalls: Vec<(u64, Leases, Returns)>,
+    /// Who gives the lease to open it back, when those are.
+    forgoing: Vec<oneshot::Sender<()>>,
     /// READs that wait until it is given back.
     waiting: Vec<oneshot::Sender<()>>,
     /// Who waits until something is gone.
@@ -163,6 +165,7 @@ impl Default for FilePages {
             dropping: Vec::new(),
             phase: Phase::Kept,
             recalls: Vec::new(),
+            forgoing: Vec::new(),
             waiting: Vec::new(),
             settling: Vec::new(),
             missed_at: Duration::ZERO,
@@ -256,7 +259,8 @@ impl FilePages {
         Some(self.wait(false))
     }
 
-    /// The lease to open it unasked is given back: what only that protects goes.
+    /// The lease to open it unasked is given back: what only that protects goes, in the same phases as for a recall. Until then
+    /// the home grants nothing, so no READ may be asked again for want of a lease: the dropping may wait for its page.
     pub(super) fn forgo(&mut self) -> Forgone {
         let is_kept = std::mem::replace(&mut self.unasked, false);
         if !is_kept && self.is_without_pages() {
@@ -264,19 +268,24 @@ impl FilePages {
         } else if self.is_leased() && self.phase == Phase::Kept {
             Forgone::Unasked(self.numbers())
         } else {
-            let (works, over) = self.empty();
-            Forgone::Pages(works, over)
+            let (over, is_over) = oneshot::channel();
+            self.forgoing.push(over);
+            Forgone::Pages(self.let_go(), is_over)
         }
     }
 
     /// All of it is to go, whatever protects it. Whether somebody must begin to work on it, and what is over when it is
     /// gone.
     pub(super) fn empty(&mut self) -> (bool, oneshot::Receiver<()>) {
+        (self.let_go(), self.wait(true))
+    }
+
+    /// All of it is to be dropped, unless that is under way. Whether somebody must begin to work on it.
+    fn let_go(&mut self) -> bool {
         if self.phase == Phase::Kept {
             self.phase = Phase::ToDrop;
         }
-        let over = self.wait(true);
-        (self.begin_work(), over)
+        self.begin_work()
     }
 
     fn wait(&mut self, all: bool) -> oneshot::Receiver<()> {
@@ -299,10 +308,7 @@ impl FilePages {
     /// The home asks for `leases`. Whether somebody must begin to work on it.
     pub(super) fn recall(&mut self, recall: u64, leases: Leases, returns: &Returns) -> bool {
         self.recalls.push((recall, leases, returns.clone()));
-        if self.phase == Phase::Kept {
-            self.phase = Phase::ToDrop;
-        }
-        self.begin_work()
+        self.let_go()
     }
 
     /// This mount writes it, and the kernel does not change the pages that it keeps: it has dropped them, and what
@@ -381,7 +387,7 @@ impl FilePages {
         self.dropping.clear();
         if self.phase == Phase::Dropping {
             self.version = None;
-            self.phase = if self.recalls.is_empty() { Phase::Kept } else { Phase::Finishing };
+            self.phase = if self.is_asked_back() { Phase::Finishing } else { Phase::Kept };
         }
         self.settled();
         match self.phase {
@@ -410,18 +416,20 @@ impl FilePages {
                 self.phase = Phase::Kept;
                 self.worked_on = false;
                 self.waiting.clear(); // wakes them
+                self.forgoing.clear();
                 Step::Return(std::mem::take(&mut self.recalls))
             }
         }
     }
 
-    /// Whether nothing protects what is answered without a lease to a READ. One that is waited for until all is gone
-    /// is not asked again: the home grants nothing before it has back what waits for this very READ.
+    /// Whether nothing protects what is answered without a lease to a READ.
     pub(super) fn is_unprotected(&self, fill: &Fill) -> bool {
-        let waits = |settling: &Settling| settling.all && fill.number <= settling.last;
-        self.phase == Phase::Kept
-            && (!self.is_protected() || fill.losses != self.losses)
-            && !self.settling.iter().any(waits)
+        self.phase == Phase::Kept && (!self.is_protected() || fill.losses != self.losses)
+    }
+
+    /// Whether its home waits until the pages are gone.
+    pub(super) const fn is_asked_back(&self) -> bool {
+        !self.recalls.is_empty() || !self.forgoing.is_empty()
     }
 
     /// Whether somebody works on it.

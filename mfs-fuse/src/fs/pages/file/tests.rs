@@ -240,13 +240,32 @@ fn a_reading_that_a_return_waits_for_is_not_asked_again() {
     assert!(matches!(file.next(LATE), Step::Drop(..)));
     let began = begun(&mut file, FIRST);
     let Forgone::Pages(_, mut over) = file.forgo() else { panic!("nothing is waited for") };
-    assert!(matches!(file.next(LATE), Step::Return(_)));
+    assert!(matches!(file.next(LATE), Step::Wait));
     assert_eq!(over.try_recv(), Err(oneshot::error::TryRecvError::Empty));
     assert!(!file.is_unprotected(&began));
-    let later = begun(&mut file, 4096..8192);
-    assert!(file.is_unprotected(&later));
+    assert!(matches!(file.begin(InodeNo::FIRST, &(4096..8192)), Start::After(_)));
     assert!(file.end(LATE, &began, Leases::empty(), &NONE));
     assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [FIRST]));
     assert!(matches!(file.next(LATE), Step::Return(_)));
     assert_eq!(over.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+}
+
+/// The program finds its page gone and reads it again, before that is dropped which its first READ has brought.
+#[test]
+fn a_reading_that_holds_up_the_dropping_for_a_return_is_not_asked_again() {
+    let mut file = FilePages::default();
+    file.open(InodeNo::FIRST);
+    let first = begun(&mut file, FIRST);
+    let Forgone::Pages(_, mut over) = file.forgo() else { panic!("nothing is waited for") };
+    assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [WHOLE]));
+    file.end(LATE, &first, Leases::empty(), &NONE);
+    assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [FIRST]));
+    let again = begun(&mut file, FIRST);
+    assert!(!file.is_unprotected(&again), "it has locked the page, and no lease can come");
+    file.end(LATE, &again, Leases::empty(), &NONE);
+    assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [FIRST]));
+    assert_eq!(over.try_recv(), Err(oneshot::error::TryRecvError::Empty), "its page is there");
+    assert!(matches!(file.next(LATE), Step::Return(_)));
+    assert_eq!(over.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    assert!(file.is_settled() && !file.is_asked_back());
 }
