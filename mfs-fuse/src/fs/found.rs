@@ -2,7 +2,8 @@
 //!
 //! Who has come by a name that leads elsewhere is answered ESTALE: the kernel then looks up the whole path once more,
 //! with a question for each name (fs/namei.c, LOOKUP_REVAL). Who has come by a descriptor has what it has, and is
-//! answered. Who stands in a directory comes to it again, and is answered then.
+//! answered. Who stands in a directory comes to it again, and is answered then. No name of before leads to the second
+//! number that a directory gets within rename(2) (`moved`); and as each attempt gets another, a second ESTALE would follow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,7 @@ impl MountedFs {
         let Some(Subject::File { node, home, .. }) = self.inodes.find(ino) else { return Ok(()) };
         let cache = self.cache.node(node);
         let doubts = cache.doubts(since_boot(), home, self.cares_since(request.asker, ino));
-        if doubts.is_empty() || !request.asker.goes_by_path() {
+        if doubts.is_empty() || self.inodes.is_beside(ino) || !request.asker.goes_by_path() {
             return Ok(());
         }
         let mut elsewhere = Vec::new();

@@ -198,6 +198,13 @@ impl InodeMap {
         self.inner.lock().insert(subject, wanted)
     }
 
+    /// Whether a number is one that its subject has beside its own.
+    pub fn is_beside(&self, number: InodeNo) -> bool {
+        let inner = self.inner.lock();
+        let known = inner.by_number.get(&number);
+        known.is_some_and(|known| inner.by_subject.get(&known.subject) != Some(&number))
+    }
+
     /// Whether the kernel has this directory in another one.
     pub fn is_moved(&self, subject: &Subject, parent: InodeNo) -> bool {
         let inner = self.inner.lock();
@@ -543,6 +550,7 @@ mod tests {
         assert!(!map.is_moved(&a, number(2)), "back");
         let beside = map.admit_beside(&a, one);
         assert_eq!(map.find(beside), Some(a.clone()));
+        assert!(map.is_beside(beside) && !map.is_beside(one));
         map.forget(beside, 1);
         assert_eq!(map.number_of(&a), Some(one));
     }
