@@ -29,7 +29,7 @@ use crate::config::Local;
 use crate::sync::Mutex;
 use crate::telemetry::instruments::Held;
 use crate::telemetry::metrics as m;
-use crate::types::{Errno, FileId, FileKind, InodeNo};
+use crate::types::{FileId, FileKind, InodeNo};
 
 /// How long one is kept that nothing was granted under: the answer may still be in the making.
 const UNUSED: Duration = Duration::from_secs(2);
@@ -39,12 +39,6 @@ const MOUNT_KEPT: Duration = Duration::from_secs(10);
 
 /// How long one is kept at least where there is no room for others: longer than it takes to look at a large tree.
 const LEAST_KEPT: Duration = Duration::from_secs(60);
-
-/// How long an open is tried that a delegation refuses: longer than it takes to revoke a lease.
-const LONGEST_REFUSAL: Duration = Duration::from_secs(20);
-
-/// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(2);
 
 /// Called with the delegations that are to be given back.
 pub type OnDelegations = Box<dyn Fn(Vec<Delegation>) + Send + Sync>;
@@ -115,24 +109,6 @@ impl Export {
         let delegation = is_regular.then(|| table.remove(file));
         drop(table);
         drop(delegation); // closed without the lock
-    }
-
-    /// Opens a file for a peer, who has nothing to do with the delegations of this process. With O_NONBLOCK, or O_RDONLY and
-    /// O_TRUNC, the kernel asks for them back and says EAGAIN in place of waiting.
-    pub(super) fn past_delegations<T>(
-        &self,
-        open: impl Fn() -> Result<T, Errno>,
-    ) -> Result<T, Errno> {
-        let deadline = self.tree.delegations.get().map(|_| since_boot() + LONGEST_REFUSAL);
-        loop {
-            match open() {
-                #[allow(clippy::disallowed_methods)] // on a thread that may block
-                Err(Errno::Again) if deadline.is_some_and(|end| since_boot() < end) => {
-                    std::thread::sleep(PAUSE)
-                }
-                opened => return opened,
-            }
-        }
     }
 
     /// Sees to it that there is one of a file; `None` if there cannot be.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::fd_budget::FdBudget;
 use super::open_file::OpenFile;
+use super::refusal::past_leases;
 use super::tenant::Tenant;
 use super::{Export, read_only};
 use crate::sync::Mutex;
@@ -203,7 +204,7 @@ impl Export {
         open: &Open,
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
-        let file = self.past_delegations(|| self.open_file(caller, open, opens.tenant()))?;
+        let file = past_leases(|| self.open_file(caller, open, opens.tenant()))?;
         let opened = file.opened()?;
         opens.keep(open.open, file)?;
         Ok(opened)
@@ -215,8 +216,7 @@ impl Export {
         create: &Create,
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
-        let (file, entry) =
-            self.past_delegations(|| self.create(caller, create, opens.tenant()))?;
+        let (file, entry) = past_leases(|| self.create(caller, create, opens.tenant()))?;
         let opened = Opened { entry, proof: file.proof(), data: Bytes::new(), closed: false };
         opens.keep(create.open, file)?;
         Ok(opened)

@@ -58,6 +58,7 @@ mod programs;
 mod proof;
 mod read_only;
 mod readdir;
+mod refusal;
 mod shared_lock;
 mod sys;
 mod tenant;

@@ -157,6 +157,26 @@ fn who_else_has_a_file_open_is_told_by_the_counts_of_the_kernel() {
     drop((reader, writer));
 }
 
+#[test]
+fn a_peer_that_does_not_wait_is_not_told_of_a_lease() {
+    let Lab { dir, export, opens } = &lab();
+    let (caller, parent) = (Caller::root(), export.root().unwrap().file);
+    std::fs::write(dir.path().join("a"), b"text").unwrap();
+    let found = export.call(&caller, Lookup { parent, name: name("a"), keep: false }, opens);
+    let (file, open) = (found.unwrap().file, OpenId::FIRST);
+    let (access, flags) = (Access::Read, OpenFlags::NONBLOCK);
+    let read = op::Open { file, open, access, flags, proof: None };
+    export.call(&caller, read.clone(), opens).unwrap();
+    let (sender, receiver) = std::sync::mpsc::channel();
+    export.on_writers(Duration::ZERO, Box::new(move |_| sender.send(()).unwrap_or_default()));
+    let lease = export.lease_for_writing(&opens.find(open).unwrap()).unwrap();
+    std::thread::scope(|threads| {
+        // The holder hears of it when the first attempt has been refused.
+        threads.spawn(move || receiver.recv().map(|()| drop(lease)));
+        export.call(&caller, op::Open { open: open.next(), ..read }, opens).unwrap();
+    });
+}
+
 /// The kernel's lease: who wants to write waits, and this process hears of it.
 #[test]
 fn who_waits_to_write_a_leased_file_is_told_of() {

@@ -207,6 +207,8 @@ fn writers_and_readers_by_turns_wait_for_nobody(two: &Two<'_>) {
 
 fn who_does_not_wait_opens_what_was_just_closed(two: &Two<'_>) {
     two.given("f", b"0");
+    // A local process is refused if it meets a lease of mfsd for a moment (docs/SEMANTICS.md), but not as a rule.
+    let mut refusals = 0..if two.is_b_local() { 6 } else { 0 };
     for turn in 0..60_usize {
         let pieces = 1 + turn % 4;
         let fd = two.a.open("f", O_WRONLY | O_CREAT | O_TRUNC).unwrap();
@@ -214,7 +216,10 @@ fn who_does_not_wait_opens_what_was_just_closed(two: &Two<'_>) {
             two.a.write(fd, b"piece").unwrap();
         }
         two.a.close(fd).unwrap();
-        let opened = two.b.open("f", O_RDONLY | O_NONBLOCK);
+        let opened = match two.b.open("f", O_RDONLY | O_NONBLOCK) {
+            Err(Errno::AGAIN) if refusals.next().is_some() => two.b.open("f", O_RDONLY),
+            opened => opened,
+        };
         let fd = opened.unwrap_or_else(|errno| panic!("turn {turn}, {pieces} pieces: {errno}"));
         assert_eq!(two.b.all(fd).unwrap().len(), 5 * pieces);
         two.b.close(fd).unwrap();

@@ -275,6 +275,11 @@ impl<'s> Two<'s> {
         at_once(&self.a, first, &self.b, second)
     }
 
+    /// Whether `b` works beside all mounts.
+    pub(super) fn is_b_local(&self) -> bool {
+        self.sides[1].way == "/data"
+    }
+
     /// The node of `a`.
     pub(super) fn node_of_a(&self) -> Node<'s> {
         self.set.cluster.node(self.sides[0].node)
