@@ -162,6 +162,20 @@ fn memory_that_cannot_be_left_out_goes_with_the_images() {
 }
 
 #[test]
+fn memory_is_counted_that_has_come_before_the_job_is_known_to_run() {
+    let cluster = Setup::nodes(2).up();
+    // The keeper gets the number of the first process only when nobody fetches pages any more.
+    let late = "restore) for word; do [ \"$last\" = --images-dir ] && images=$word; last=$word; done; \
+                mkfifo $images/first.pid; set -- \"$@\" --pidfile late.pid; \
+                (while pgrep -f \" lazy-page[s] \"; do sleep 0.1; done; cat $images/late.pid >$images/first.pid) & :";
+    start_with_failing_criu(cluster.node(1), late);
+    let job = begin(&cluster, 100);
+    let told = migrate(&job, "n1");
+    assert!(told["followed_bytes"].as_u64() >= Some(100 << 20), "{told}");
+    is_fine(job);
+}
+
+#[test]
 fn an_ordinary_users_memory_follows() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
@@ -169,7 +183,9 @@ fn an_ordinary_users_memory_follows() {
     let user = "setpriv --reuid 1000 --regid 1000 --clear-groups";
     let job = Moving::begin_as(&cluster, user, "exec python3 /data/program.py 100");
     for to in ["n1", "n2"] {
-        assert!(migrate(&job, to)["followed_bytes"].as_u64() >= Some(100 << 20));
+        let told = migrate(&job, to);
+        let logs = || [1, 2].map(|node| cluster.node(node).run("tail -n 20 /run/mfs/mfsd.log"));
+        assert!(told["followed_bytes"].as_u64() >= Some(100 << 20), "{told}: {:#?}", logs());
     }
     is_fine(job);
 }

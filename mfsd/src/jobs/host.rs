@@ -98,7 +98,7 @@ pub(super) struct Guest {
 #[derive(Debug)]
 struct Following {
     _images: Images,
-    _feed: Feed,
+    feed: Feed,
 }
 
 /// Streams that nobody can write to any more.
@@ -343,8 +343,8 @@ impl Guest {
                 }
             }
             Some(Heard::Notice(Notice::Drained)) => {
-                self.following = None;
-                self.outputs.send(Output::Drained(v1::JobDrained {})).await?;
+                let followed = self.following.take().map_or(0, |it| it.feed.followed());
+                self.outputs.send(Output::Drained(v1::JobDrained { followed })).await?;
             }
             Some(Heard::Notice(Notice::Failed(sentence))) => {
                 let has_run = matches!(self.stage, Stage::Runs);
@@ -373,7 +373,7 @@ impl Guest {
     async fn started(&mut self) -> anyhow::Result<()> {
         let stage = std::mem::replace(&mut self.stage, Stage::Runs);
         if let Stage::Held { images, feed: Some(feed), .. } = stage {
-            self.following = Some(Following { _images: images, _feed: feed });
+            self.following = Some(Following { _images: images, feed });
         }
         let started = v1::JobStarted { pid: self.first, ..v1::JobStarted::default() };
         Ok(self.outputs.send(Output::Started(started)).await?)

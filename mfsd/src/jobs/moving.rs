@@ -213,7 +213,10 @@ impl Carried {
                 }
                 return After::Goes;
             }
-            Output::Drained(_) => {
+            Output::Drained(drained) => {
+                if let Some(moving) = &mut self.moving {
+                    moving.followed = moving.followed.max(drained.followed);
+                }
                 if self.memory.take().is_some() {
                     self.record();
                 }

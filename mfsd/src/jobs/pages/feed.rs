@@ -2,6 +2,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -26,7 +27,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Memory on its way here. Dropped, no more comes.
 #[derive(Debug)]
-pub(in super::super) struct Feed(JoinHandle<()>);
+pub(in super::super) struct Feed {
+    task: JoinHandle<()>,
+    /// Bytes that have come.
+    followed: Arc<AtomicU64>,
+}
 
 /// The node that has the memory.
 struct Source {
@@ -49,18 +54,25 @@ impl Feed {
         let socket = UnixStream::from_std(ours)?;
         let (node, outputs) = (Arc::clone(node), outputs.clone());
         let (source, token) = (brought.source, PagesAsked::Of(brought.token));
-        let feed = tokio::spawn(async move {
-            if let Err(error) = feed(&node, source, token, socket, &outputs).await {
+        let followed = Arc::<AtomicU64>::default();
+        let counted = Arc::clone(&followed);
+        let task = tokio::spawn(async move {
+            if let Err(error) = feed(&node, source, token, socket, &outputs, &counted).await {
                 tracing::warn!("the memory of a job does not follow: {error:#}");
             }
         });
-        Ok((Self(feed), theirs.into()))
+        Ok((Self { task, followed }, theirs.into()))
+    }
+
+    /// Bytes that have come, counted before CRIU gets them.
+    pub(in super::super) fn followed(&self) -> u64 {
+        self.followed.load(Ordering::SeqCst)
     }
 }
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
 }
 
@@ -70,6 +82,7 @@ async fn feed(
     token: PagesAsked,
     mut socket: UnixStream,
     outputs: &Sender<Output>,
+    counted: &AtomicU64,
 ) -> anyhow::Result<()> {
     let mut source = Source::open(node, source, token).await?;
     let mut followed = 0;
@@ -83,6 +96,7 @@ async fn feed(
             Request::Get(wanted) => {
                 let memory = source.read(wanted).await?;
                 followed += memory.len() as u64;
+                counted.store(followed, Ordering::SeqCst);
                 socket.write_all(&wanted.head()).await?;
                 socket.write_all(&memory).await?;
                 // Who listens too slowly misses a figure, not the job.
