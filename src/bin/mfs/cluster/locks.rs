@@ -56,7 +56,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         return print_json(&serde_json::json!({ "node": reply.node, "locks": locks }));
     }
     if locks.is_empty() {
-        return print(&format!("mfsd of {} holds no locks.\n", reply.node));
+        return print(&format!(
+            "mfsd of {} holds no locks on its files. Those on files of another node: mfs locks --node NODE\n",
+            reply.node
+        ));
     }
     print(&format!("{}\n", lock_table(&locks, true)))
 }
