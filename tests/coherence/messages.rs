@@ -256,7 +256,11 @@ fn an_archive_is_unpacked_by_two_messages_for_each_file(two: &Two<'_>) {
     let home = two.home().0;
     home.run("mkdir -p /tmp/a/d && cd /tmp/a/d && for n in $(seq 100); do echo $n > $n; done");
     let archive = home.run("tar -C /tmp/a -cz d | base64 -w0");
-    let sent = quiet.sent_by(|| drop(quiet.run(&format!("echo {archive} | base64 -d | tar -xz"))));
+    let unpack = format!("echo {archive} | base64 -d | tar -xz");
+    let mut sent = quiet.sent_by(|| drop(quiet.run(&unpack)));
+    // A closing takes a message whenever tar pauses for 5 ms, which the scheduler decides.
+    let released = sent.remove("Release").unwrap_or(0);
+    assert!(released < 100, "{released} messages for the closing");
     let expected = [("Create", 100), ("Write", 100), ("MakeDir", 1)];
     for (name, count) in expected {
         assert_eq!(sent.get(name), Some(&count), "{name} of {sent:?}");
