@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Write};
 
 use mfs::types::{FileName, InodeNo};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// FUSE_NOTIFY_INVAL_INODE.
 const INVALIDATE_INODE: i32 = 2;
@@ -62,5 +63,16 @@ fn send(mut device: &File, notice: i32, about: &[u8]) -> io::Result<()> {
     message.extend_from_slice(&0_u64.to_ne_bytes());
     message.extend_from_slice(about);
     // The device takes a message as a whole.
-    device.write(&message).map(drop)
+    match device.write(&message) {
+        // Nothing is left of which the kernel could be told.
+        Err(error) if error.kind() != io::ErrorKind::NotFound && is_disconnected(device) => Ok(()),
+        written => written.map(drop),
+    }
+}
+
+/// Whether the mount is gone (fs/fuse/dev.c, `fuse_dev_poll`). The error of a notice does not tell: it is EINVAL then.
+fn is_disconnected(device: &File) -> bool {
+    let mut polled = [PollFd::new(device, PollFlags::empty())];
+    poll(&mut polled, Some(&Timespec::default())).is_ok()
+        && polled[0].revents().contains(PollFlags::ERR)
 }

@@ -399,7 +399,11 @@ mod tests {
         assert!(!pages.ask_again(number), "it does not have it yet");
         inodes.forget(number, 1);
         assert!(pages.ask_again(number), "it will not have it");
+        let nameless =
+            || notice::expire(&pages.device, InodeNo::ROOT, &FileName::parse("x").unwrap());
+        assert_eq!(nameless().unwrap_err().kind(), io::ErrorKind::NotFound);
         detach(dir.path());
         mount.wait().unwrap();
+        assert!(nameless().is_ok(), "that the mount is gone is nothing to warn of");
     }
 }
