@@ -151,15 +151,17 @@ impl FakeTree {
         self.is_watchable() && file.as_bytes() != UNWATCHED
     }
 
+    fn wait_at_gate(&self) {
+        let mut gate = self.0.gate.lock();
+        while !*gate {
+            self.0.opened.wait(&mut gate);
+        }
+    }
+
     fn entry(&self, name: &Bytes, make: bool) -> Result<(Entry, FakeFile), Errno> {
         match &name[..] {
             PANICS => panic!("on purpose"),
-            SLOW => {
-                let mut gate = self.0.gate.lock();
-                while !*gate {
-                    self.0.opened.wait(&mut gate);
-                }
-            }
+            SLOW => self.wait_at_gate(),
             _ => {}
         }
         let mut files = self.0.files.lock();
@@ -368,6 +370,9 @@ impl Tree for FakeTree {
             }
             // Every write appends, so that a second execution shows.
             Operation::Write(op) => {
+                if op.data == SLOW {
+                    self.wait_at_gate();
+                }
                 find(op.open)?.data.lock().extend_from_slice(&op.data);
                 let size = u32::try_from(op.data.len()).unwrap_or(u32::MAX);
                 Outcome::Written(Written { size, offset: op.offset, ..Written::default() })

@@ -149,6 +149,7 @@ impl<T: Tree> FilesService<T> {
                 locks: LockWaiters::default(),
                 parked: Mutex::default(),
                 once: Once::new(intents),
+                lines: Default::default(),
                 parting: Mutex::default(),
                 names: OnceLock::new(),
                 sweeping: AtomicBool::new(false),

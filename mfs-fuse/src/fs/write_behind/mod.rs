@@ -1,7 +1,7 @@
 //! `WriteBehind`: what programs have written and the file's home does not know yet.
 //!
 //! While a file is leased so, nobody else looks at it, nor has it open. A write is answered at once then, and goes to
-//! the home later, with all that was written after it in one message: before a descriptor is closed or synced, before
+//! the home later, with all that was written after it (`parts`): before a descriptor is closed or synced, before
 //! this mount looks at the file, before the lease is returned, when there is much, or after a moment.
 //!
 //! What is set of such a file goes with that (`set`). Who reads it again is answered from here (`seen`), and who locks it
@@ -9,11 +9,12 @@
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`write_back`).
 //!
-//! Lock order: `WriteBehind::files` before the locks of `NodeCache` and `HandleMap`. A file's turn is held while a message is
+//! Lock order: `WriteBehind::files` before the locks of `NodeCache` and `HandleMap`. A file's turn is held while messages are
 //! under way.
 
 mod closing;
 mod locks;
+mod parts;
 mod seen;
 mod sending;
 mod set;
@@ -23,18 +24,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use mfs::client::{Answered, Returns};
 use mfs::clock::since_boot;
 use mfs::eager;
 use mfs::lease::Stamp;
 use mfs::sync::Mutex;
-use mfs::types::op::{self, MAX_IO, MAX_PIECES};
+use mfs::types::op;
 use mfs::types::{Attr, DataVersion, Errno, InodeNo, Leases, NodeId, SetAttr};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 pub use self::closing::Used;
 use self::locks::Locks;
+use self::parts::{PART, Parts};
 use self::seen::Seen;
 use super::MountedFs;
 use super::cache::{Changing, NodeCache};
@@ -42,9 +44,6 @@ use super::handle_map::{Fh, Handle};
 use super::home_open::HomeOpen;
 use super::pages::Key;
 use super::process::Asker;
-
-/// Most bytes of one file: one message.
-const MOST: usize = 1 << 20;
 
 /// Most bytes of all files. One home gets no more of it than it leaves to the others (`has_room`).
 const MOST_OF_ALL: usize = 64 << 20;
@@ -90,13 +89,12 @@ struct File {
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// What is to be written by one message.
+/// What is to be written in one turn.
 #[derive(Debug)]
 struct Batch {
     /// The open that it was written through.
     handle: Arc<Handle>,
-    pieces: Vec<(u64, BytesMut)>,
-    bytes: usize,
+    parts: Parts,
     /// When the first of it was written, and the last.
     since: Duration,
     last: Duration,
@@ -242,7 +240,7 @@ impl WriteBehind {
         let mut files = self.files.lock();
         let Some(file) = files.get_mut(&key).filter(|file| file.leased) else { return false };
         let (all, of_home) = (&self.bytes, &cache.kept_back);
-        if data.len() > MOST
+        if data.len() > PART
             || !has_room(all.load(Ordering::Relaxed), of_home.load(Ordering::Relaxed), data.len())
             || !cache.is_valid(now)
         {
@@ -250,9 +248,12 @@ impl WriteBehind {
         }
         file.look(now, key, cache, &self.seen_bytes);
         let batch = file.batch.get_or_insert_with(|| Batch::begin(now, key, handle, cache));
-        if !HomeOpen::is_same_of(&batch.handle, handle) || !batch.add(offset, data) {
+        let must_wait = || file.turn.try_lock().is_err();
+        if !HomeOpen::is_same_of(&batch.handle, handle) || !batch.parts.add(offset, data, must_wait)
+        {
             return false;
         }
+        batch.set.mtime = None; // it was written later
         (batch.last, file.used) = (now, now);
         if let Some(seen) = &mut file.seen {
             seen.write(offset, data);
@@ -381,8 +382,7 @@ impl Batch {
         let touched = [(key.1, Leases::ATTRIBUTES | Leases::HANDLE)];
         Self {
             handle: Arc::clone(handle),
-            pieces: Vec::new(),
-            bytes: 0,
+            parts: Parts::default(),
             since: now,
             last: now,
             set: SetAttr::default(),
@@ -390,24 +390,6 @@ impl Batch {
             returning: None,
             own: Changing::begin(Arc::clone(cache), &touched),
         }
-    }
-
-    /// Adds a write after all others, if there is room.
-    fn add(&mut self, offset: u64, data: &[u8]) -> bool {
-        let follows =
-            |(start, before): &&mut (u64, BytesMut)| *start + before.len() as u64 == offset;
-        if self.bytes + data.len() > MOST {
-            return false;
-        }
-        let is_full = self.pieces.len() > MAX_PIECES;
-        match self.pieces.last_mut().filter(follows) {
-            Some((_, before)) => before.extend_from_slice(data),
-            None if is_full => return false,
-            None => self.pieces.push((offset, BytesMut::from(data))),
-        }
-        self.bytes += data.len();
-        self.set.mtime = None; // it was written later
-        true
     }
 }
 
@@ -555,8 +537,6 @@ pub(super) async fn unless_killed<T>(
 pub(super) fn attr_in(changed: &[Attr], home: InodeNo) -> Option<&Attr> {
     changed.iter().find(|attr| attr.ino == home)
 }
-
-const _: () = assert!(MOST <= MAX_IO as usize);
 
 #[cfg(test)]
 mod tests {

@@ -1,18 +1,21 @@
-//! One message with what was kept back of a file.
+//! The messages with what was kept back of a file.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use mfs::client::Answered;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Piece};
-use mfs::types::{DataVersion, Errno, SetAttr};
+use mfs::types::{DataVersion, Errno, OpenId, SetAttr};
 use tokio::sync::OwnedMutexGuard;
 
 use super::{Batch, Key, MountedFs, NodeCache, attr_in};
+use crate::fs::handle_map::OpenFile;
 use crate::fs::process::Asker;
+use crate::fs::write_back::is_away;
 
 /// Bytes that are being sent: who writes faster than they can go home waits.
 struct OnTheWay<'a> {
@@ -38,40 +41,31 @@ impl MountedFs {
         sync: Option<bool>,
         turn: OwnedMutexGuard<()>,
     ) -> Result<op::Written, Errno> {
-        let Batch { handle, pieces, bytes, last, set, is_awaited, returning, own, .. } = batch;
-        let home = self.cache.node(key.0);
+        let Batch { handle, parts, last, set, is_awaited, returning, own, .. } = batch;
+        let (home, bytes) = (self.cache.node(key.0), parts.bytes());
         let _on_the_way = OnTheWay { bytes, of_all: &self.cache.behind.bytes, home };
         let open = handle.as_open().ok_or(Errno::BadF)?;
         let nobody = Asker { uid: open.caller().uid, gid: open.caller().gid, tid: 0 };
-        let pieces = pieces.into_iter().map(|(offset, data)| Piece { offset, data: data.freeze() });
-        let pieces: Vec<Piece> = pieces.collect();
         // What is written behind is open at its home. Nothing may be written, but something set.
         let number = open.number().ok_or(Errno::BadF)?;
-        let nothing = || Piece { offset: 0, data: Bytes::new() };
-        let Piece { offset, data } = pieces.first().cloned().unwrap_or_else(nothing);
         let sets = set != SetAttr::default();
+        let mut parts = parts.into_pieces();
+        let rest = parts.pop().unwrap_or_default();
         let waited = since_boot().saturating_sub(last);
-        let delay = if pieces.is_empty() { Duration::ZERO } else { waited };
-        let write = op::Write {
-            open: number,
-            offset,
-            data,
-            pages: false,
-            known: Some(known),
-            more: pieces.iter().skip(1).cloned().collect(),
-            delay,
+        let leading = parts.iter().map(|pieces| write_of(number, pieces, known)).collect();
+        let closing = op::Write {
+            delay: if rest.is_empty() { Duration::ZERO } else { waited },
             set: sets.then(|| Box::new(set)),
             sync,
             returns: returning.is_some(),
-            appends: false,
+            ..write_of(number, &rest, known)
         };
+        parts.push(rest);
         // After what waits for the home to be back, or that would undo it. What is set cannot wait there.
         let waits = self.backlog.has(key) && (!sets || self.settle_file(key).await.is_err());
-        let answer = if waits {
-            Answered::without(Err(Errno::HostDown))
-        } else {
-            open.backing.call_leased(&open.origin(nobody), write).await
-        };
+        let answers =
+            if waits { Vec::new() } else { write_all(open, nobody, leading, closing).await };
+        let (results, answer) = sum_up(answers, parts.len());
         if let Some(returning) = returning {
             returning.end(since_boot(), &answer);
         }
@@ -79,7 +73,9 @@ impl MountedFs {
         let made = answer.result.as_ref().ok().and_then(|written| written.version);
         self.cache.behind.wrote(key, made, attr_in(&answer.changed, key.1));
         self.carried(open, nobody, bytes);
-        self.has_sent(&handle, answer.result.clone(), pieces, known);
+        for (pieces, result) in parts.into_iter().zip(results) {
+            self.has_sent(&handle, result, pieces, known);
+        }
         let unset = match &answer.result {
             Ok(written) => written.unset,
             Err(errno) => Some(*errno).filter(|_| sets),
@@ -98,5 +94,92 @@ impl Drop for OnTheWay<'_> {
     fn drop(&mut self) {
         self.of_all.fetch_sub(self.bytes, Ordering::Relaxed);
         self.home.kept_back.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The message that writes these pieces; nothing if there are none.
+fn write_of(open: OpenId, pieces: &[Piece], known: DataVersion) -> op::Write {
+    let nothing = || Piece { offset: 0, data: Bytes::new() };
+    let Piece { offset, data } = pieces.first().cloned().unwrap_or_else(nothing);
+    let more = pieces.iter().skip(1).cloned().collect();
+    op::Write { known: Some(known), more, ..op::Write::new(open, offset, data) }
+}
+
+/// Sends writes together; the answers to those that were sent. What the last one does beside writing is about all of
+/// them, so then it is sent when the others are known to have arrived.
+async fn write_all(
+    open: &OpenFile,
+    asker: Asker,
+    mut writes: Vec<op::Write>,
+    last: op::Write,
+) -> Vec<Answered<op::Written>> {
+    let origin = open.origin(asker);
+    let call = |write| open.backing.call_leased(&origin, write);
+    if last.set.is_none() && last.sync.is_none() && !last.returns {
+        writes.push(last);
+        let mut answers = join_all(writes.into_iter().map(call)).await;
+        if answers.len() > 1 {
+            // One that had to be sent again may have been written after the last.
+            answers.iter_mut().for_each(|answer| answer.changed.clear());
+        }
+        return answers;
+    }
+    let mut answers = join_all(writes.into_iter().map(call)).await;
+    if !answers.iter().any(is_unanswered) {
+        answers.push(call(last).await);
+    }
+    answers
+}
+
+fn is_unanswered(answer: &Answered<op::Written>) -> bool {
+    answer.result.as_ref().is_err_and(|errno| is_away(*errno))
+}
+
+/// What has become of each of so many parts, of which the first have these answers; and one answer for them all: the
+/// last, with the first error.
+fn sum_up(
+    mut answers: Vec<Answered<op::Written>>,
+    parts: usize,
+) -> (Vec<Result<op::Written, Errno>>, Answered<op::Written>) {
+    let unsent = || Answered::without(Err(Errno::HostDown));
+    answers.resize_with(parts, unsent);
+    let results: Vec<_> = answers.iter().map(|answer| answer.result.clone()).collect();
+    let is_final = answers.iter().all(|answer| answer.is_final);
+    let answer = match results.iter().find_map(|result| result.as_ref().err()) {
+        // What the last says of the file is not all that will become of it.
+        Some(errno) if parts > 1 => Answered::without(Err(*errno)),
+        _ => answers.pop().unwrap_or_else(unsent),
+    };
+    (results, Answered { is_final, ..answer })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(size: u32) -> Answered<op::Written> {
+        Answered::without(Ok(op::Written { size, ..op::Written::default() }))
+    }
+
+    #[test]
+    fn the_last_answer_stands_for_all_that_went_well() {
+        let (results, answer) = sum_up(vec![written(1), written(2)], 2);
+        assert_eq!((results.len(), answer.result), (2, written(2).result));
+    }
+
+    #[test]
+    fn an_error_is_not_covered_by_what_follows() {
+        let full = Answered::without(Err(Errno::NoSpc));
+        let (results, answer) = sum_up(vec![full, written(2)], 2);
+        assert_eq!(results, [Err(Errno::NoSpc), written(2).result]);
+        assert_eq!(answer.result, Err(Errno::NoSpc));
+    }
+
+    #[test]
+    fn what_was_not_sent_waits_and_what_is_not_known_stays_so() {
+        let unknown = Answered { is_final: false, ..Answered::without(Err(Errno::TimedOut)) };
+        let (results, answer) = sum_up(vec![written(1), unknown], 3);
+        assert_eq!(results[1..], [Err(Errno::TimedOut), Err(Errno::HostDown)]);
+        assert!(!answer.is_final);
     }
 }

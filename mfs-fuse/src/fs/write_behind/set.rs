@@ -132,7 +132,6 @@ impl Batch {
 
     /// What a file will be like that is like this without it.
     fn foresee(&self, attr: &Attr) -> Attr {
-        let ends = self.pieces.iter().map(|(offset, data)| offset + data.len() as u64);
         let now = MountedFs::now();
         let time = |set: Option<SetTime>, else_: Timestamp| match set {
             Some(SetTime::To(time)) => time,
@@ -142,9 +141,9 @@ impl Batch {
             mode: self.set.mode.unwrap_or(attr.mode),
             uid: self.set.uid.unwrap_or(attr.uid),
             gid: self.set.gid.unwrap_or(attr.gid),
-            size: ends.fold(attr.size, u64::max),
+            size: attr.size.max(self.parts.end()),
             atime: time(self.set.atime, attr.atime),
-            mtime: time(self.set.mtime, if self.pieces.is_empty() { attr.mtime } else { now }),
+            mtime: time(self.set.mtime, if self.parts.is_empty() { attr.mtime } else { now }),
             ctime: now,
             ..attr.clone()
         }

@@ -1,6 +1,8 @@
 //! From a request that was read to its answer: sessions' rules before, execution on a thread that may
 //! block, locks and open files after. What was begun is finished, whatever becomes of its stream.
 
+mod entering;
+mod lines;
 mod locking;
 mod releasing;
 
@@ -15,13 +17,14 @@ use mfs::export::in_one_go;
 use mfs::failpoint::{self, Point};
 use mfs::lease::Touch;
 use mfs::sync::Mutex;
-use mfs::telemetry::metrics as m;
 use mfs::types::op::{Create, Open, Operation, Outcome, SetLock};
 use mfs::types::{
-    Caller, Epoch, Errno, InodeNo, Leases, NodeId, OpenFlags, OpenId, RequestId, Slot, Verifier,
+    Caller, Epoch, Errno, InodeNo, Leases, NodeId, OpenFlags, OpenId, RequestId, Verifier,
 };
 use mfs::wire::{Failure, ProtocolCode, Refusal, Request, features};
 
+use self::entering::enter;
+use self::lines::{Head, Lines};
 use super::coherence::{Asked, Asker, ChangeHold, Coherence};
 use super::effects::{Effects, Keeping};
 use super::ledger;
@@ -29,14 +32,12 @@ use super::limits::Limits;
 use super::lock_waiters::LockWaiters;
 use super::neighbours::Neighbours;
 use super::once::{Answered, Named, Once};
-use super::open_table::Opening;
 use super::opens_of::OpensOf;
 use super::parked::ParkedLocks;
-use super::reply_cache::Begun;
 use super::run::{Answer, Granted, Responder, panic_text};
 use super::session::{Ended, Session};
 use super::settling::Settling;
-use super::sink::{Executed, Recipient, Sink};
+use super::sink::{Executed, Sink};
 use super::tree::{Opens, Tree};
 use super::write_intent::WriteIntent;
 
@@ -56,6 +57,7 @@ pub(super) struct Dispatch<T: Tree> {
     pub(super) locks: LockWaiters,
     pub(super) parked: Mutex<ParkedLocks<T::SharedLock>>,
     pub(super) once: Once,
+    pub(super) lines: Lines<T>,
     /// Held while a conflict copy is written.
     pub(super) parting: Mutex<()>,
     pub(super) names: OnceLock<NamesOf>,
@@ -86,6 +88,8 @@ struct Job<T: Tree> {
     intent: Option<WriteIntent<T>>,
     /// It opens a file that is to be closed at once, if its client may open it by itself.
     brief: bool,
+    /// Other writes wait for it.
+    head: Option<Head<T>>,
 }
 
 // === impl Dispatch ===
@@ -143,8 +147,9 @@ impl<T: Tree> Dispatch<T> {
             fill: None,
             intent: None,
             brief,
+            head: None,
         };
-        let is_submitted = job.announce();
+        let is_submitted = job.line_up();
         self.close_meanwhile(session, releases && !is_submitted);
     }
 
@@ -223,69 +228,6 @@ impl<T: Tree> Dispatch<T> {
             self.locks.sweep(ino, clock::now());
         }
     }
-}
-
-/// Enters a request into the tables of its session. `None` if it is answered, or joined one that runs.
-fn enter<T: Tree>(
-    session: &Session<T>,
-    operation: &mut Operation,
-    once: Option<(Slot, mfs::types::Sequence)>,
-    responder: Responder,
-) -> Option<Sink> {
-    let mut recipient = match once {
-        None => Recipient::Sender(responder),
-        Some((slot, sequence)) => {
-            let begun = session.replies.lock().begin(slot, sequence, operation);
-            match begun {
-                Err(refusal) => {
-                    responder.refuse(refusal);
-                    return None;
-                }
-                Ok(Begun::Repeated(run)) => {
-                    m::SERVER_REPLIES_REMEMBERED.add_one();
-                    run.join(responder);
-                    return None;
-                }
-                Ok(Begun::Execute(run)) => {
-                    run.join(responder);
-                    Recipient::Slot(slot, run)
-                }
-            }
-        }
-    };
-    let id = match operation {
-        Operation::Open(open) => open.open,
-        Operation::Create(create) => create.open,
-        _ => return Some(Sink { to: recipient, opening: None }),
-    };
-    let permit = || Arc::clone(&session.share.opens).try_acquire_owned();
-    let begun = session.opens.lock().begin(id, permit);
-    let refused = match (begun, &mut *operation) {
-        (Ok(Opening::New(run)), _) => {
-            if let Recipient::Sender(responder) = recipient {
-                run.join(responder);
-                recipient = Recipient::Opening;
-            }
-            return Some(Sink { to: recipient, opening: Some((id, run)) });
-        }
-        (Ok(Opening::Running(run)), Operation::Open(_)) => {
-            if let Recipient::Sender(responder) = recipient {
-                run.join(responder);
-            }
-            return None;
-        }
-        (Ok(Opening::Open), Operation::Open(_)) => {
-            return Some(Sink { to: recipient, opening: None });
-        }
-        (Ok(_), _) => Failure::Protocol(Refusal::new(
-            ProtocolCode::Malformed,
-            format!("open number {id} is in use: a client never uses one twice"),
-        )),
-        (Err(_), _) => Failure::File(Errno::NFile),
-    };
-    let sink = Sink { to: recipient, opening: None };
-    sink.finish(session, Err(refused), Granted::NOTHING, Executed::No);
-    None
 }
 
 // === impl Job ===

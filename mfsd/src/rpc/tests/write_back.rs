@@ -101,6 +101,28 @@ async fn what_is_written_before_the_lease_is_returned_is_in_order() {
     assert_eq!(other.reply().await.id, change.id);
 }
 
+#[tokio::test]
+async fn what_was_kept_back_is_written_in_the_order_in_which_it_comes() {
+    let daemon = daemon();
+    let (mut client, _, known) = storer(&daemon).await;
+    let sent = [(1, SLOW), (2, &b"second"[..]), (3, b"third")].map(|(slot, data)| {
+        let request = client.request(Write { known: Some(known), ..write(1, data) });
+        let once = request.once.map(|(_, sequence)| (Slot(slot), sequence));
+        client.send(ClientMessage::Request(Request { once, ..request.clone() }));
+        request.id
+    });
+    // Others pass, and give those that wait the time to overtake.
+    for _ in 0..20 {
+        let other = client.ask(lookup(b"none"));
+        assert_eq!(client.reply().await.id, other.id);
+    }
+    daemon.tree.let_slow_ones_go();
+    for request in sent {
+        let reply = client.reply().await;
+        assert_eq!((reply.id, reply.result.is_ok()), (request, true));
+    }
+}
+
 /// All that is known of a client of the daemon before is the version that it knows.
 #[tokio::test]
 async fn of_a_client_that_is_not_known_the_version_tells() {
