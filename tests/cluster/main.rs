@@ -14,6 +14,7 @@ mod figures;
 mod forming;
 mod frozen;
 mod held;
+mod large_writes;
 mod late_answers;
 mod later;
 mod mounting;

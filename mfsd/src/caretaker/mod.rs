@@ -8,6 +8,8 @@
 //! If there are none, or nobody has come for them, it ends. Those that have a name are there without it, too, unless
 //! they lose it meanwhile: it lets go of them sooner, so that their file systems can be unmounted.
 //!
+//! Before it closes them it notes what those are like that mfsd alone could write (`last_versions`).
+//!
 //! The caretaker does nothing while mfsd lives. systemd must not end it with mfsd: `KillMode=process`.
 
 mod heir;
@@ -25,12 +27,14 @@ use std::time::Duration;
 
 use mfs::clock;
 use mfs::config::paths;
+use mfs::types::{DataVersion, Timestamp};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{Dir, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, StatxFlags, StatxTimestamp};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use self::sys::Split;
+use crate::last_versions;
 
 /// What the process calls itself, for ps(1).
 const NAME: &std::ffi::CStr = c"mfs-caretaker";
@@ -53,7 +57,7 @@ struct Caretaker {
     mfsd: OwnedFd,
     listener: UnixListener,
     path: PathBuf,
-    /// Directories whose files mfsd has open for itself.
+    /// Directories whose files mfsd has open for itself; the runtime directory first.
     own: [PathBuf; 3],
     /// Opened while there are descriptors left.
     table: Dir,
@@ -135,7 +139,11 @@ impl Caretaker {
         let Self { mfsd, listener, path, own, table, nowhere } = self;
         let needed = [mfsd.as_fd(), listener.as_fd(), nowhere.as_fd()].map(|fd| fd.as_raw_fd());
         let of_peers = |fd: &OwnedFd| is_file(fd) && !is_below(fd, &own);
-        let mut files = sort_out(table, needed, &nowhere, of_peers)?;
+        let opens = sort_out(table, needed, &nowhere, of_peers)?;
+        let (versions, [runtime, ..]) = (opens.iter().filter_map(leased_version), &own);
+        // Without them there may be a conflict copy that is not needed.
+        let _ = last_versions::leave(runtime, &versions.collect::<Vec<_>>());
+        let mut files = close(opens)?;
         let mut is_wanted = !files.is_empty() && is_asked(&listener, SOON)?;
         if !is_wanted {
             // What has a name is found by it again, at a later time.
@@ -158,8 +166,7 @@ impl Caretaker {
     }
 }
 
-/// Closes everything that mfsd had open but the files of peers, of which it keeps O_PATH descriptors: these are no
-/// opens, so that no lock and no lease of before is left.
+/// Closes everything that mfsd had open but the files of peers.
 fn sort_out(
     mut table: Dir,
     needed: [RawFd; 3],
@@ -180,6 +187,20 @@ fn sort_out(
     let (opens, others): (Vec<_>, Vec<_>) = sys::take(numbers).partition(of_peers);
     // Connections first: peers wait to hear that mfsd is gone.
     drop(others);
+    Ok(opens)
+}
+
+/// What a file is like that nobody else can have opened, since it is leased for writing.
+fn leased_version(fd: &OwnedFd) -> Option<DataVersion> {
+    let stat = rustix::fs::statx(fd, c"", AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS).ok()?;
+    let time = |time: StatxTimestamp| Timestamp { seconds: time.tv_sec, nanos: time.tv_nsec };
+    let (ctime, mtime, size) = (time(stat.stx_ctime), time(stat.stx_mtime), stat.stx_size);
+    // After the look: a lease that is held now was held then.
+    sys::has_write_lease(fd.as_fd()).then_some(DataVersion { ctime, mtime, size })
+}
+
+/// Closes files, and keeps O_PATH descriptors of them: these are no opens, so that no lock and no lease of before is left.
+fn close(opens: Vec<OwnedFd>) -> io::Result<Vec<OwnedFd>> {
     let mut known = HashSet::new();
     let mut files = Vec::new();
     for fd in opens {

@@ -190,7 +190,9 @@ impl<T: Tree> Dispatch<T> {
             Judgement::Changed => return self.keep_apart(target, known, &operation),
             Judgement::Look(versions) => {
                 let version = T::version_of(&target.open).map_err(Failure::File)?;
-                if !versions.iter().any(|known| known.is_same_data(&version)) {
+                if !versions.iter().any(|known| known.is_same_data(&version))
+                    && !writers.is_as_left((&owner, ino), known, version)
+                {
                     return self.keep_apart(target, known, &operation);
                 }
                 let writer = (owner, target.session.id);

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use mfs::types::op::{Entry, Opened, Operation, Outcome, Written};
+use mfs::types::op::{Entry, Opened, Operation, Outcome, Write, Written};
 use mfs::types::{
     Attr, Caller, Errno, FallocateMode, FileId, FileKind, FileName, OpenFlags, RenameFlags,
     SetTime, SetXattrMode,
@@ -135,6 +135,8 @@ impl Evidence {
                 replaced: number(&op.new_parent, &op.new_name),
                 exchange: op.flags.contains(RenameFlags::EXCHANGE),
             },
+            // Its answer is needed: with the lease goes what tells its own change from those of others (`writers`).
+            Operation::Write(op) if is_last_kept(op) => Self::Harmless,
             Operation::Write(op) => {
                 let open = opens.find(op.open).filter(T::appends)?;
                 let Ok(Attr { size, .. }) = T::attr_of_open(&open) else {
@@ -311,7 +313,16 @@ impl Making {
 /// Whether an operation that may have been executed may be executed again all the same: it finds what its
 /// first execution has made.
 pub(in super::super) fn finds_its_own(operation: &Operation) -> bool {
-    matches!(operation, Operation::Create(op) if !op.flags.contains(OpenFlags::EXCLUSIVE))
+    match operation {
+        Operation::Create(op) => !op.flags.contains(OpenFlags::EXCLUSIVE),
+        Operation::Write(op) => is_last_kept(op),
+        _ => false,
+    }
+}
+
+/// Whether it writes the last of what was kept back, and gives the lease for that back.
+const fn is_last_kept(write: &Write) -> bool {
+    write.returns && write.known.is_some()
 }
 
 /// What is a string of bytes, as one.

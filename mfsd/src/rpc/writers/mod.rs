@@ -9,7 +9,7 @@
 //! away for long) the version is all there is: it must be the latest that they know.
 //!
 //! The next daemon is left all that is known (`store`). What was done while there was none it does not know: to
-//! it each file may have been changed.
+//! it each file may have been changed, unless it is as the daemon before has left it (`last_versions`).
 //!
 //! Not here: what is done about it (`write_back`).
 //!
@@ -56,6 +56,8 @@ struct Inner {
     /// `None`: nothing is written down, in tests of what does not restart, and where there is no room for it.
     store: Option<Store>,
     free: Vec<usize>,
+    /// The versions of files that nobody else could write until the daemon before had ended.
+    last: Vec<DataVersion>,
 }
 
 /// Keeps others from changing a file's data while it is looked at and written: shared by those who may write,
@@ -93,6 +95,26 @@ impl Writers {
         let inner = inner.unwrap_or_default();
         let count = AtomicUsize::new(inner.files.len());
         Self { inner: Mutex::new(inner), count }
+    }
+
+    /// The daemon before has left files in these versions, and nobody else could write them until then.
+    pub(super) fn left_with(self, last: Vec<DataVersion>) -> Self {
+        self.inner.lock().last = last;
+        self
+    }
+
+    /// Whether a file of this version is what the client's own writes have made of `known`, though the daemon before was
+    /// killed before it had noted the last of them. Times of nanoseconds and a length name the file, too.
+    pub(super) fn is_as_left(
+        &self,
+        (owner, ino): (&Owner, InodeNo),
+        known: DataVersion,
+        version: DataVersion,
+    ) -> bool {
+        let mut inner = self.inner.lock();
+        let writer = inner.files.get_mut(&ino).and_then(|file| file.find(owner));
+        writer.is_some_and(|writer| writer.was_alone && known.ctime >= writer.known.since.ctime)
+            && inner.last.contains(&version)
     }
 
     /// A client was granted the lease on a file that had this version, and is at `place`.
@@ -387,12 +409,13 @@ impl Inner {
     /// Takes over what is `left`, and writes it down in `store`.
     fn inherit(left: Option<Store>, store: Store) -> Self {
         let free = (0..RECORDS).rev().collect();
-        let mut inner = Self { files: HashMap::new(), store: Some(store), free };
+        let mut inner = Self { files: HashMap::new(), store: Some(store), free, last: Vec::new() };
         let records = left.iter().flat_map(|left| (0..RECORDS).filter_map(|at| left.record(at)));
         for (ino, mut known) in records {
+            let was_alone = known.others == Others::Nothing;
             known.doubt();
             let file = inner.files.entry(ino).or_default();
-            file.writers.push(Writer::new(known));
+            file.writers.push(Writer { was_alone, ..Writer::new(known) });
             file.note(ino, inner.store.as_ref(), &mut inner.free, &[]);
         }
         inner
@@ -400,7 +423,7 @@ impl Inner {
 
     /// Works on a file, and writes down what has changed.
     fn work<R>(&mut self, ino: InodeNo, work: impl FnOnce(&mut File) -> R) -> Option<R> {
-        let Self { files, store, free } = self;
+        let Self { files, store, free, .. } = self;
         let file = files.get_mut(&ino)?;
         let before: Vec<_> = file.writers.iter().map(|w| (w.noted, w.known.clone())).collect();
         let result = work(file);

@@ -188,6 +188,23 @@ fn the_next_daemon_knows_who_has_changed_what_since_whom() {
     assert!(then.has(&b, INO) && !then.has(&a, other));
 }
 
+#[test]
+fn a_write_that_was_not_noted_is_the_writers_own_if_nobody_else_could_write() {
+    let (writers, memory) = mortal(usize::MAX);
+    let (a, doubted) = (owner(1), INO.next());
+    for ino in [INO, doubted] {
+        writers.granted(NOW, (a, session(1)), ino, version(1), None);
+    }
+    let others = vec![Changed { ino: doubted, names: false }];
+    writers.note(&LocalChanges { others, ..LocalChanges::default() });
+    let then = next(memory.words()).left_with(vec![version(2)]);
+    assert!(then.is_as_left((&a, INO), version(1), version(2)));
+    assert!(!then.is_as_left((&a, INO), version(1), version(3)), "it was changed after that");
+    assert!(!then.is_as_left((&a, INO), version(0), version(2)), "it knows an earlier lease");
+    assert!(!then.is_as_left((&a, doubted), version(1), version(2)), "perhaps before that");
+    assert!(!then.is_as_left((&owner(2), INO), version(1), version(2)));
+}
+
 /// Whenever it is killed, nobody's change is taken for none, and what nobody has changed is not lost.
 #[test]
 fn a_kill_at_any_moment_leaves_what_is_so() {

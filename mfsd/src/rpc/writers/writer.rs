@@ -25,6 +25,8 @@ pub(super) struct Writer {
     pub(super) noted: Option<usize>,
     /// It has lost its session: the file is to stay until it is known what it had stored.
     pub(super) anchor: Option<Anchor>,
+    /// It is of the daemon before, which knew of nobody else who had changed the file.
+    pub(super) was_alone: bool,
 }
 
 /// What is known of a writer.
@@ -76,7 +78,7 @@ impl File {
 
 impl Writer {
     pub(super) const fn new(known: Known) -> Self {
-        Self { known, noted: None, anchor: None }
+        Self { known, noted: None, anchor: None, was_alone: false }
     }
 }
 
