@@ -7,13 +7,23 @@ use std::ffi::OsStr;
 use std::io::IsTerminal;
 
 use thiserror::Error;
-use tracing_subscriber::layer::SubscriberExt;
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt};
 
 /// What is logged when nobody says otherwise: what an administrator should know, nothing per request.
 pub const DEFAULT_FILTER: &str =
     "info,h2=warn,hyper=warn,tonic=warn,tower=warn,rustls=warn,foca=warn";
+
+/// What fuser logs as an error when the kernel waits no more for an answer, as when a request that was interrupted has
+/// ended meanwhile. Nothing is wrong then (Documentation/filesystems/fuse, "Interrupting filesystem operations").
+const UNAWAITED: &str = "Failed to send FUSE reply: No such file or directory";
+
+/// Leaves out [`UNAWAITED`]; a filter by module would hide the other errors of answers with it.
+#[derive(Debug)]
+struct WithoutUnawaited;
 
 /// Where lines go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +53,21 @@ pub enum LogError {
     Twice(#[from] tracing_subscriber::util::TryInitError),
 }
 
+// === impl WithoutUnawaited ===
+
+impl<S: Subscriber> Layer<S> for WithoutUnawaited {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        let mut is_unawaited = false;
+        if *event.metadata().level() == Level::ERROR {
+            event.record(&mut |field: &Field, value: &dyn std::fmt::Debug| {
+                is_unawaited |=
+                    field.name() == "message" && format!("{value:?}").starts_with(UNAWAITED);
+            });
+        }
+        !is_unawaited
+    }
+}
+
 // === impl Sink ===
 
 impl Sink {
@@ -70,7 +95,7 @@ impl Sink {
 pub fn start(filter: &str, sink: Sink) -> Result<(), LogError> {
     let parsed = EnvFilter::try_new(filter)
         .map_err(|source| LogError::Filter { filter: filter.to_owned(), source })?;
-    let registry = tracing_subscriber::registry().with(parsed);
+    let registry = tracing_subscriber::registry().with(parsed).with(WithoutUnawaited);
     let journal = match sink {
         Sink::Journal => tracing_journald::layer().ok(),
         Sink::Stderr => None,
@@ -107,6 +132,21 @@ mod tests {
         let stderr = rustix::fs::fstat(std::io::stderr()).unwrap();
         let value = format!("{}:{}", stderr.st_dev, stderr.st_ino);
         assert_eq!(Sink::for_stream(Some(OsStr::new(&value))), Sink::Journal);
+    }
+
+    #[test]
+    fn only_answers_that_nobody_waits_for_are_left_out() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = fmt::layer().with_writer(file.reopen().unwrap());
+        let subscriber = tracing_subscriber::registry().with(WithoutUnawaited).with(lines);
+        tracing::subscriber::with_default(subscriber, || {
+            for errno in [libc::ENOENT, libc::EINVAL] {
+                let error = std::io::Error::from_raw_os_error(errno);
+                tracing::error!("Failed to send FUSE reply: {error}");
+            }
+        });
+        let logged = std::fs::read_to_string(file.path()).unwrap();
+        assert!(logged.lines().count() == 1 && logged.contains("Invalid argument"), "{logged}");
     }
 
     #[test]
