@@ -36,6 +36,8 @@ struct Shared {
     unwatched: AtomicBool,
     /// Names in capitals are the same names.
     folding: AtomicBool,
+    /// It is used through mounts alone.
+    alone: AtomicBool,
 }
 
 /// A file; open or not is the same here.
@@ -118,6 +120,11 @@ impl FakeTree {
     /// Goes without noticing local changes.
     pub(crate) fn stop_watching(&self) {
         self.0.unwatched.store(true, Ordering::Release);
+    }
+
+    /// Lets mounts tell later what they change.
+    pub(crate) fn use_through_mounts_alone(&self) {
+        self.0.alone.store(true, Ordering::Release);
     }
 
     /// Takes names in capitals for the same.
@@ -288,6 +295,10 @@ impl Tree for FakeTree {
 
     fn adopt_lock(_open: &FakeFile, _: &(), _lock: &SetLock, _opener: u32) -> Result<(), Errno> {
         Err(Errno::Again)
+    }
+
+    fn may_be_told_later(&self) -> bool {
+        self.0.alone.load(Ordering::Acquire)
     }
 
     fn is_watchable(&self) -> bool {

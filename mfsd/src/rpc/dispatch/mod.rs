@@ -17,7 +17,7 @@ use mfs::export::in_one_go;
 use mfs::failpoint::{self, Point};
 use mfs::lease::Touch;
 use mfs::sync::Mutex;
-use mfs::types::op::{Create, Open, Operation, Outcome, SetLock};
+use mfs::types::op::{Create, GetAttr, Open, Operation, Outcome, SetLock};
 use mfs::types::{
     Caller, Epoch, Errno, InodeNo, Leases, NodeId, OpenFlags, OpenId, RequestId, Verifier,
 };
@@ -245,10 +245,13 @@ impl<T: Tree> Job<T> {
             self.operation,
             Operation::Lookup(_) | Operation::GetAttr(_) | Operation::ReadDir(_)
         );
+        let is_of_open =
+            matches!(self.operation, Operation::GetAttr(GetAttr { open: Some(_), .. }));
         let fills = match effects.looks {
             Some((_, keeping)) => keeping == Keeping::Pages,
-            // What programs were answered by the mounts of before may not be done yet; none needs to look for that.
-            None if is_look && dispatch.tree.may_be_told_later() => false,
+            // What programs were answered by the mounts of before may not be done yet; none needs to look for that. But
+            // the attributes of an open file are part of a fill, which its mount waits for before it has settled.
+            None if is_look && dispatch.tree.may_be_told_later() => is_of_open,
             // What was kept back changes sizes and times, too.
             None if effects.attributes.is_some() && !dispatch.coherence.writers.is_empty() => true,
             None => {

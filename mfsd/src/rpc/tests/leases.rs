@@ -365,6 +365,31 @@ async fn a_daemon_that_starts_changes_nothing_before_those_of_the_last_one_have_
     assert_eq!(mode_of(&reader.told(get(FILE)).await), 0o600);
 }
 
+/// It cannot say that it has settled before its fills are over, and they end with such a question.
+#[tokio::test]
+async fn a_mount_that_has_not_settled_is_told_what_its_open_files_are_like() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ledger = || Some(dir.path().join("leases"));
+    std::fs::write(dir.path().join("leases"), "").expect("it can be written");
+    let (term, tree) = (Duration::from_secs(3_600), FakeTree::default());
+    tree.use_through_mounts_alone();
+    let first = Daemon::start_on(tree.clone(), term, Limits::default(), ledger());
+    let (first, _) = daemon_of(first).await;
+    let settling = || Hello { features: features::LEASES | features::SETTLES, ..hello(None) };
+    let (mut mount, _) = first.greeted_with(settling()).await;
+    mount.told(get(FILE)).await;
+    first.service.stop();
+    let second = Daemon::start_on(tree, term, Limits::default(), ledger());
+    let (mut mount, _) = second.greeted_with(settling()).await;
+    mount.told(open(FILE, 1)).await;
+    let look = mount.ask(get(FILE));
+    let of_open = mount.ask(GetAttr { open: Some(id(1)), ..get(FILE) });
+    assert_eq!(mount.reply().await.id, of_open.id);
+    mount.settle().await;
+    mount.send(ClientMessage::Return(ReturnLease { recall: 0, files: Vec::new() }));
+    assert_eq!(mount.reply().await.id, look.id, "other looks have waited");
+}
+
 /// What a [`keeper`] holds.
 const KEPT: Leases = Leases::DATA_READ.union(Leases::ATTRIBUTES);
 
