@@ -6,7 +6,6 @@ mod cluster;
 mod connections;
 mod daemon;
 mod jobs;
-mod last_versions;
 mod listener;
 mod load;
 mod local;

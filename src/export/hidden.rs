@@ -215,7 +215,7 @@ impl Known {
 }
 
 /// Device and number of a file.
-pub(super) fn inode_key(stat: &Statx) -> InodeKey {
+pub fn inode_key(stat: &Statx) -> InodeKey {
     ((stat.stx_dev_major, stat.stx_dev_minor), stat.stx_ino)
 }
 

@@ -197,7 +197,11 @@ impl OpenFile {
         }))
     }
 
-    pub(super) fn inode(&self) -> Result<InodeKey, Errno> {
+    /// What the kernel calls the file.
+    ///
+    /// # Errors
+    /// Those of statx(2).
+    pub fn inode(&self) -> Result<InodeKey, Errno> {
         Ok(inode_key(&stat(self.descriptor()?.as_fd())?))
     }
 }

@@ -33,8 +33,8 @@ struct Table {
     last_use: u64,
 }
 
-/// Device (major, minor) and number: no other file has them while this one is pinned.
-pub(super) type InodeKey = ((u32, u32), u64);
+/// Device (major, minor) and number: no other file has them while this one is pinned or open.
+pub type InodeKey = ((u32, u32), u64);
 
 #[derive(Debug)]
 struct Pin {

@@ -8,14 +8,14 @@
 //! If there are none, or nobody has come for them, it ends. Those that have a name are there without it, too, unless
 //! they lose it meanwhile: it lets go of them sooner, so that their file systems can be unmounted.
 //!
-//! Before it closes them it notes what those are like that mfsd alone could write (`last_versions`).
+//! Before all that it notes what those are like that mfsd was just changing (`rpc::note_cut_short`).
 //!
 //! The caretaker does nothing while mfsd lives. systemd must not end it with mfsd: `KillMode=process`.
 
 mod heir;
 mod sys;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, IoSlice, Write};
 use std::mem::MaybeUninit;
@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use mfs::clock;
 use mfs::config::paths;
+use mfs::export::{InodeKey, inode_key};
 use mfs::types::{DataVersion, Timestamp};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, StatxFlags, StatxTimestamp};
@@ -34,7 +35,7 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use self::sys::Split;
-use crate::last_versions;
+use crate::rpc;
 
 /// What the process calls itself, for ps(1).
 const NAME: &std::ffi::CStr = c"mfs-caretaker";
@@ -139,10 +140,16 @@ impl Caretaker {
         let Self { mfsd, listener, path, own, table, nowhere } = self;
         let needed = [mfsd.as_fd(), listener.as_fd(), nowhere.as_fd()].map(|fd| fd.as_raw_fd());
         let of_peers = |fd: &OwnedFd| is_file(fd) && !is_below(fd, &own);
-        let opens = sort_out(table, needed, &nowhere, of_peers)?;
-        let (versions, [runtime, ..]) = (opens.iter().filter_map(leased_version), &own);
-        // Without them there may be a conflict copy that is not needed.
-        let _ = last_versions::leave(runtime, &versions.collect::<Vec<_>>());
+        let (opens, others): (Vec<_>, Vec<_>) =
+            take_all(table, needed, &nowhere)?.partition(of_peers);
+        // At once: a local process need not wait for files that are not leased.
+        let versions: HashMap<_, _> = opens.iter().filter_map(version).collect();
+        // Connections first: peers wait to hear that mfsd is gone.
+        drop(others);
+        // Without that there may be a conflict copy that is not needed.
+        let [runtime, ..] = &own;
+        let _ =
+            rpc::note_cut_short(&runtime.join(rpc::WRITERS), |inode| versions.get(&inode).copied());
         let mut files = close(opens)?;
         let mut is_wanted = !files.is_empty() && is_asked(&listener, SOON)?;
         if !is_wanted {
@@ -166,13 +173,12 @@ impl Caretaker {
     }
 }
 
-/// Closes everything that mfsd had open but the files of peers.
-fn sort_out(
+/// Takes everything that mfsd had open.
+fn take_all(
     mut table: Dir,
     needed: [RawFd; 3],
     nowhere: &File,
-    of_peers: impl Fn(&OwnedFd) -> bool,
-) -> io::Result<Vec<OwnedFd>> {
+) -> io::Result<impl Iterator<Item = OwnedFd> + use<>> {
     // Whoever reads them learns that mfsd has ended.
     rustix::stdio::dup2_stdin(nowhere)?;
     rustix::stdio::dup2_stdout(nowhere)?;
@@ -184,19 +190,15 @@ fn sort_out(
             *number > libc::STDERR_FILENO && *number != listing && !needed.contains(number)
         })
         .collect();
-    let (opens, others): (Vec<_>, Vec<_>) = sys::take(numbers).partition(of_peers);
-    // Connections first: peers wait to hear that mfsd is gone.
-    drop(others);
-    Ok(opens)
+    Ok(sys::take(numbers))
 }
 
-/// What a file is like that nobody else can have opened, since it is leased for writing.
-fn leased_version(fd: &OwnedFd) -> Option<DataVersion> {
+/// Which file it is, and what it is like.
+fn version(fd: &OwnedFd) -> Option<(InodeKey, DataVersion)> {
     let stat = rustix::fs::statx(fd, c"", AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS).ok()?;
     let time = |time: StatxTimestamp| Timestamp { seconds: time.tv_sec, nanos: time.tv_nsec };
     let (ctime, mtime, size) = (time(stat.stx_ctime), time(stat.stx_mtime), stat.stx_size);
-    // After the look: a lease that is held now was held then.
-    sys::has_write_lease(fd.as_fd()).then_some(DataVersion { ctime, mtime, size })
+    Some((inode_key(&stat), DataVersion { ctime, mtime, size }))
 }
 
 /// Closes files, and keeps O_PATH descriptors of them: these are no opens, so that no lock and no lease of before is left.

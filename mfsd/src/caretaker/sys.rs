@@ -2,7 +2,7 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 
 /// Which of the two processes this is.
 pub(super) enum Split {
@@ -54,10 +54,4 @@ pub(super) fn heed_signals() {
 pub(super) fn take(numbers: Vec<RawFd>) -> impl Iterator<Item = OwnedFd> {
     // SAFETY: as the caller guarantees; each number comes once.
     numbers.into_iter().map(|number| unsafe { OwnedFd::from_raw_fd(number) })
-}
-
-/// Whether an open has a write lease that nobody has asked for (fcntl(2), F_GETLEASE).
-pub(super) fn has_write_lease(fd: BorrowedFd<'_>) -> bool {
-    // SAFETY: the descriptor is open, and the command takes no argument.
-    unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_GETLEASE) == libc::F_WRLCK }
 }

@@ -39,7 +39,6 @@ const LEDGER: &str = "leases";
 
 /// What is executed only once, in the runtime directory.
 const INTENTS: &str = "intents";
-const WRITERS: &str = "writers";
 
 /// Descriptors that all sessions of one peer may hold.
 const DESCRIPTORS_PER_PEER: usize = 65_536;
@@ -110,7 +109,7 @@ pub(super) fn files(
         limits: Limits { guarded_files: export.most_leased(), ..Limits::default() },
         ledger: Some(runtime.join(LEDGER)),
         intents: Some(runtime.join(INTENTS)),
-        writers: Some(runtime.join(WRITERS)),
+        writers: Some(runtime.join(crate::rpc::WRITERS)),
         runtime: Some(runtime.to_owned()),
     };
     let tree = ExportTree::new(export, Pool::new(Pool::USUAL_THREADS), DESCRIPTORS_PER_PEER);

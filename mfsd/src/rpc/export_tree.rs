@@ -251,6 +251,10 @@ impl Tree for ExportTree {
         open.version()
     }
 
+    fn inode_of(open: &OpenFile) -> Option<mfs::export::InodeKey> {
+        open.inode().ok()
+    }
+
     fn anchor(&self, open: &OpenFile) -> Option<Anchor> {
         let file = open.file();
         // What lies elsewhere would keep its file system from being unmounted.

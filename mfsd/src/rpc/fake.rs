@@ -367,6 +367,9 @@ impl Tree for FakeTree {
                 if let Some(mode) = op.set.mode {
                     file.mode.store(mode.into(), Ordering::Release);
                 }
+                if let Some(size) = op.set.size {
+                    file.data.lock().resize(size as usize, 0);
+                }
                 Outcome::Attr(attr(&file))
             }
             Operation::Unlink(op) => {

@@ -108,8 +108,7 @@ impl<T: Tree> FilesService<T> {
         let (ledger, grace) =
             Ledger::open(settings.ledger.clone(), clock::since_boot(), lease_term);
         let intents = Intents::open(settings.intents.as_deref(), instance.verifier, &tree);
-        let last = settings.runtime.as_deref().map(crate::last_versions::take).unwrap_or_default();
-        let writers = Writers::open(settings.writers.as_deref(), instance.verifier).left_with(last);
+        let writers = Writers::open(settings.writers.as_deref(), instance.verifier);
         let unwritten = settings.runtime.as_deref().map_or_else(Unwritten::nowhere, |runtime| {
             Unwritten::open(runtime).unwrap_or_else(|error| {
                 tracing::warn!(%error, "mounts of this node may show what others write as it was");

@@ -68,3 +68,4 @@ pub(crate) use holdings::{Names, names_of};
 pub(crate) use instance::Instance;
 pub(crate) use limits::Limits;
 pub(crate) use moving_locks::LONGEST as LONGEST_PARKING;
+pub(crate) use writers::{WRITERS, note_cut_short};

@@ -128,6 +128,14 @@ impl<O: Clone> OpenTable<O> {
         self.held(id).map(|held| held.file.clone())
     }
 
+    /// One of the opens of a file.
+    pub(super) fn of_file(&self, ino: InodeNo) -> Option<O> {
+        self.opens.values().find_map(|state| match state {
+            State::Open(held) if held.ino == Some(ino) => Some(held.file.clone()),
+            State::Open(_) | State::Opening { .. } => None,
+        })
+    }
+
     /// The number of the file that is open as `id`.
     pub(super) fn ino(&self, id: OpenId) -> Option<InodeNo> {
         self.held(id)?.ino

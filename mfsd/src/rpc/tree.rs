@@ -219,6 +219,11 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// Which data an open file has.
     fn version_of(open: &Self::Open) -> Result<DataVersion, Errno>;
 
+    /// What the kernel calls the file of an open, if it has one. May block.
+    fn inode_of(_open: &Self::Open) -> Option<mfs::export::InodeKey> {
+        None
+    }
+
     /// Keeps the file of an open there when it is removed; `None` where that is not wanted or not possible.
     fn anchor(&self, _open: &Self::Open) -> Option<Anchor> {
         None

@@ -1,7 +1,8 @@
 //! Writing what a client has stored into pages under a lease: into the file, unless others have changed it since
 //! and the client had lost the lease by then; then into a conflict copy, so that neither is lost.
 //!
-//! Looking and writing are one step for all sessions. What a local process writes between the two is not seen.
+//! Looking and writing are one step for all sessions. What a local process writes between the two is not seen; nor
+//! is it, if this daemon is killed between the two, until its caretaker has looked.
 //!
 //! Not here: what is known of who has changed a file (`writers`), where a copy is made (`mfs::export`).
 
@@ -126,12 +127,24 @@ impl<T: Tree> Dispatch<T> {
         let (writers, owner) = (&self.coherence.writers, &session.owner);
         let victims = self.victims(effects);
         let changed = self.touches(session, effects).into_iter().chain(victims.iter().copied());
-        // Who only opens to write takes the right to read alone.
-        for (ino, _) in changed.filter(|(_, touched)| touched.contains(Leases::DATA_WRITE)) {
-            writers.change_by(Some(owner), ino);
+        let dates = matches!(&operation, Operation::SetAttributes(op) if op.set.mtime.is_some());
+        let mut own = None;
+        for (ino, touched) in changed {
+            // Who only opens to write takes the right to read alone.
+            let writes = touched.contains(Leases::DATA_WRITE);
+            if writes {
+                writers.change_by(Some(owner), ino);
+            }
+            if (writes || dates) && writers.has(owner, ino) {
+                own = session.opens.lock().of_file(ino).map(|open| Target { session, open, ino });
+            }
         }
         let removes = matches!(operation, Operation::Unlink(_) | Operation::Rename(_));
-        let answer = execute(operation);
+        // Not in the file's turn: an open may wait for what is written back.
+        let answer = match own.filter(|own| self.is_as_left(own)) {
+            Some(own) => self.as_own(&own, || execute(operation)),
+            None => execute(operation),
+        };
         if removes && answer.is_ok() {
             // What is only moved keeps the right to be open.
             let removed = victims.iter().filter(|(_, leases)| leases.contains(Leases::HANDLE));
@@ -148,12 +161,36 @@ impl<T: Tree> Dispatch<T> {
         execute: impl FnOnce(Operation) -> Answer,
     ) -> Answer {
         let writers = &self.coherence.writers;
-        if !writers.has(&target.session.owner, target.ino) {
+        let Some(latest) = writers.latest(&target.session.owner, target.ino) else {
             return execute(operation);
-        }
+        };
         let turn = writers.turn(target.ino);
-        let _shared = turn.read();
-        self.with_version(target, execute(operation))
+        {
+            let _shared = turn.read();
+            if self.judge(target, latest) == Judgement::Unchanged {
+                return self.as_own(target, || execute(operation));
+            }
+        }
+        // Alone, so that what it has written itself by now is known.
+        let _alone = turn.write();
+        if self.is_as_left(target) {
+            self.as_own(target, || execute(operation))
+        } else {
+            execute(operation)
+        }
+    }
+
+    /// Whether the file has the data that this writer has left it with. If not, what it makes of it is not its own: that
+    /// would hide the change of others from what it writes back later.
+    fn is_as_left(&self, target: &Target<'_, T>) -> bool {
+        let latest = self.coherence.writers.latest(&target.session.owner, target.ino);
+        latest.is_some_and(|latest| match self.judge(target, latest) {
+            Judgement::Unchanged => true,
+            Judgement::Changed => false,
+            Judgement::Look(_) => {
+                T::version_of(&target.open).is_ok_and(|is| is.is_same_data(&latest))
+            }
+        })
     }
 
     fn write_back(
@@ -178,7 +215,7 @@ impl<T: Tree> Dispatch<T> {
             let _shared = turn.read();
             match self.judge(target, known) {
                 Judgement::Unchanged if told => {
-                    return self.with_version(target, execute(operation));
+                    return self.as_own(target, || execute(operation));
                 }
                 Judgement::Changed => return self.keep_apart(target, known, &operation),
                 Judgement::Unchanged | Judgement::Look(_) => {}
@@ -190,9 +227,8 @@ impl<T: Tree> Dispatch<T> {
             Judgement::Changed => return self.keep_apart(target, known, &operation),
             Judgement::Look(versions) => {
                 let version = T::version_of(&target.open).map_err(Failure::File)?;
-                if !versions.iter().any(|known| known.is_same_data(&version))
-                    && !writers.is_as_left((&owner, ino), known, version)
-                {
+                if !versions.iter().any(|known| known.is_same_data(&version)) {
+                    tracing::debug!(?version, ?versions, "not what its writer has left");
                     return self.keep_apart(target, known, &operation);
                 }
                 let writer = (owner, target.session.id);
@@ -201,7 +237,7 @@ impl<T: Tree> Dispatch<T> {
             Judgement::Unchanged => {}
         }
         writers.mark(Some(&owner), ino);
-        self.with_version(target, execute(operation))
+        self.as_own(target, || execute(operation))
     }
 
     fn judge(&self, target: &Target<'_, T>, known: DataVersion) -> Judgement {
@@ -209,14 +245,19 @@ impl<T: Tree> Dispatch<T> {
         self.coherence.writers.judge(&target.session.owner, target.ino, known, holds)
     }
 
-    /// The answer to a write, with the version that it made if that is the client's own.
-    fn with_version(&self, target: &Target<'_, T>, answer: Answer) -> Answer {
-        let Ok(Outcome::Written(written)) = answer else { return answer };
+    /// Executes what a writer does with its file, and notes what that makes of it: also what fails may have changed
+    /// it. The answer to a write tells the version, if that is the client's own.
+    fn as_own(&self, target: &Target<'_, T>, execute: impl FnOnce() -> Answer) -> Answer {
+        let (writers, owner) = (&self.coherence.writers, &target.session.owner);
+        writers.writes(owner, target.ino, T::inode_of(&target.open));
+        let mut answer = execute();
         let made = T::version_of(&target.open).ok();
-        let version = made.filter(|version| {
-            self.coherence.writers.wrote(&target.session.owner, target.ino, *version)
-        });
-        Ok(Outcome::Written(Written { version, ..written }))
+        if writers.wrote(owner, target.ino, made)
+            && let Ok(Outcome::Written(written)) = &mut answer
+        {
+            written.version = made;
+        }
+        answer
     }
 
     /// Writes into the conflict copy in place of the file.

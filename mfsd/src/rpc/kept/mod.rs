@@ -77,6 +77,11 @@ pub(super) fn make(path: &Path, words: usize) -> io::Result<Box<dyn Memory>> {
     Ok(Box::new(Mapping::of(&file, words)?))
 }
 
+/// The words in a file, to change them when the daemon that kept them has ended.
+pub(super) fn reopen(path: &Path, words: usize) -> io::Result<Box<dyn Memory>> {
+    Ok(Box::new(Mapping::of(&OpenOptions::new().read(true).write(true).open(path)?, words)?))
+}
+
 /// Puts what [`make`] has made into its place.
 pub(super) fn put(path: &Path) -> io::Result<()> {
     fs::rename(path.with_extension("new"), path)

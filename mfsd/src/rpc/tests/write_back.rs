@@ -1,7 +1,7 @@
 //! What a client writes back that it stored under a lease, which it lost or not.
 
-use mfs::types::op::{Read, Written};
-use mfs::types::{DataVersion, Leases};
+use mfs::types::op::{Read, SetAttributes, Written};
+use mfs::types::{DataVersion, Leases, SetAttr};
 use mfs::wire::ReturnLease;
 
 use super::*;
@@ -85,6 +85,29 @@ async fn what_nobody_else_has_changed_is_written() {
     // It does not know yet what became of the first.
     assert_eq!(written(&mut client, stored(b"two", known)).await.apart, None);
     assert_eq!(written(&mut client, stored(b"three", version)).await.apart, None);
+}
+
+/// After a chmod(2) of a local process, as after a restart, times and size are all that tells.
+#[tokio::test]
+async fn a_clients_own_truncation_is_no_change_of_others() {
+    let daemon = daemon();
+    let (mut client, session, known) = storer(&daemon).await;
+    let set = SetAttr { size: Some(2), ..SetAttr::default() };
+    client.call(SetAttributes { file: file(FILE), open: None, set }).await.expect("cut off");
+    let mut client = come_back(&daemon, client, session).await;
+    daemon.tree.change_locally(FILE);
+    assert_eq!(written(&mut client, stored(b"mine", known)).await.apart, None);
+}
+
+#[tokio::test]
+async fn a_write_of_its_own_does_not_hide_what_a_local_process_has_written_before() {
+    let daemon = daemon();
+    let (client, session, known) = storer(&daemon).await;
+    let mut client = come_back(&daemon, client, session).await;
+    daemon.tree.make(FILE, b"theirs");
+    daemon.tree.change_locally(FILE);
+    written(&mut client, write(1, b"said")).await;
+    assert!(written(&mut client, stored(b"mine", known)).await.apart.is_some());
 }
 
 #[tokio::test]

@@ -9,7 +9,8 @@
 //! away for long) the version is all there is: it must be the latest that they know.
 //!
 //! The next daemon is left all that is known (`store`). What was done while there was none it does not know: to
-//! it each file may have been changed, unless it is as the daemon before has left it (`last_versions`).
+//! it each file may have been changed, unless it has the latest version that its writer has made. If this one is killed
+//! before it has noted that, its caretaker does ([`note_cut_short`]).
 //!
 //! Not here: what is done about it (`write_back`).
 //!
@@ -26,7 +27,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
-use mfs::export::LocalChanges;
+use mfs::export::{InodeKey, LocalChanges};
 use mfs::sync::{Mutex, RwLock};
 use mfs::types::{DataVersion, InodeNo, SessionId, Verifier};
 
@@ -35,6 +36,9 @@ use super::session::Owner;
 use super::tree::Anchor;
 use store::{RECORDS, Store, WORDS};
 use writer::{File, Known, Others, Writer};
+
+/// What the next daemon is left, in the runtime directory.
+pub(crate) const WRITERS: &str = "writers";
 
 /// Most files that have writers here. Of more than that the version must tell.
 const MOST_FILES: usize = 65_536;
@@ -56,8 +60,6 @@ struct Inner {
     /// `None`: nothing is written down, in tests of what does not restart, and where there is no room for it.
     store: Option<Store>,
     free: Vec<usize>,
-    /// The versions of files that nobody else could write until the daemon before had ended.
-    last: Vec<DataVersion>,
 }
 
 /// Keeps others from changing a file's data while it is looked at and written: shared by those who may write,
@@ -73,6 +75,19 @@ pub(super) enum Judgement {
     Changed,
     /// The file is unchanged if it has the data of one of these versions.
     Look([DataVersion; 2]),
+}
+
+/// For the caretaker, as soon as the daemon has ended: notes in what that has left at `path` what has become of the
+/// files that it was just changing for their writers. `version` tells what such a file is like now.
+///
+/// # Errors
+/// Those of open(2) and mmap(2).
+pub(crate) fn note_cut_short(
+    path: &Path,
+    version: impl Fn(InodeKey) -> Option<DataVersion>,
+) -> io::Result<()> {
+    Store::end_changes(kept::reopen(path, WORDS)?, version);
+    Ok(())
 }
 
 // === impl Writers ===
@@ -95,26 +110,6 @@ impl Writers {
         let inner = inner.unwrap_or_default();
         let count = AtomicUsize::new(inner.files.len());
         Self { inner: Mutex::new(inner), count }
-    }
-
-    /// The daemon before has left files in these versions, and nobody else could write them until then.
-    pub(super) fn left_with(self, last: Vec<DataVersion>) -> Self {
-        self.inner.lock().last = last;
-        self
-    }
-
-    /// Whether a file of this version is what the client's own writes have made of `known`, though the daemon before was
-    /// killed before it had noted the last of them. Times of nanoseconds and a length name the file, too.
-    pub(super) fn is_as_left(
-        &self,
-        (owner, ino): (&Owner, InodeNo),
-        known: DataVersion,
-        version: DataVersion,
-    ) -> bool {
-        let mut inner = self.inner.lock();
-        let writer = inner.files.get_mut(&ino).and_then(|file| file.find(owner));
-        writer.is_some_and(|writer| writer.was_alone && known.ctime >= writer.known.since.ctime)
-            && inner.last.contains(&version)
     }
 
     /// A client was granted the lease on a file that had this version, and is at `place`.
@@ -243,15 +238,34 @@ impl Writers {
         });
     }
 
-    /// A writer has made this version; whether nobody else has done anything since its lease.
-    pub(super) fn wrote(&self, owner: &Owner, ino: InodeNo, version: DataVersion) -> bool {
+    /// The latest version that a client is known to have made, if it is a writer.
+    pub(super) fn latest(&self, owner: &Owner, ino: InodeNo) -> Option<DataVersion> {
+        if self.is_empty() {
+            return None;
+        }
+        Some(self.inner.lock().files.get_mut(&ino)?.find(owner)?.known.latest)
+    }
+
+    /// A writer is about to change a file that nobody else has changed; [`Self::wrote`] is to follow.
+    pub(super) fn writes(&self, owner: &Owner, ino: InodeNo, inode: Option<InodeKey>) {
+        self.inner.lock().work(ino, |file| {
+            if let Some(writer) = file.find(owner) {
+                writer.changes += 1;
+                writer.known.changing = inode;
+            }
+        });
+    }
+
+    /// A writer has made this version, as far as that could be seen; whether nobody else has done anything since its
+    /// lease.
+    pub(super) fn wrote(&self, owner: &Owner, ino: InodeNo, version: Option<DataVersion>) -> bool {
         let note = |file: &mut File| {
-            let Some(known) = file.find(owner).map(|writer| &mut writer.known) else {
-                return false;
-            };
-            if version.ctime >= known.latest.ctime {
+            let Some(Writer { known, changes, .. }) = file.find(owner) else { return false };
+            if let Some(version) = version.filter(|version| version.ctime >= known.latest.ctime) {
                 known.latest = version;
             }
+            *changes = changes.saturating_sub(1);
+            known.changing = known.changing.filter(|_| *changes > 0);
             known.others == Others::Nothing
         };
         self.inner.lock().work(ino, note).unwrap_or(false)
@@ -409,13 +423,12 @@ impl Inner {
     /// Takes over what is `left`, and writes it down in `store`.
     fn inherit(left: Option<Store>, store: Store) -> Self {
         let free = (0..RECORDS).rev().collect();
-        let mut inner = Self { files: HashMap::new(), store: Some(store), free, last: Vec::new() };
+        let mut inner = Self { files: HashMap::new(), store: Some(store), free };
         let records = left.iter().flat_map(|left| (0..RECORDS).filter_map(|at| left.record(at)));
         for (ino, mut known) in records {
-            let was_alone = known.others == Others::Nothing;
             known.doubt();
             let file = inner.files.entry(ino).or_default();
-            file.writers.push(Writer { was_alone, ..Writer::new(known) });
+            file.writers.push(Writer::new(known));
             file.note(ino, inner.store.as_ref(), &mut inner.free, &[]);
         }
         inner

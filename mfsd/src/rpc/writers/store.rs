@@ -2,13 +2,14 @@
 //!
 //! A header, then the records, one for each writer of a file. The word that says that a record is used is written
 //! last. Of a change that a kill cuts in two the versions may be of neither side: then they are those of no file,
-//! and what was stored goes into a conflict copy.
+//! and what was stored goes into a conflict copy, unless the record still says that its file is being changed.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mfs::export::InodeKey;
 use mfs::types::{DataVersion, Incarnation, InodeNo, NodeId, SessionId, Timestamp};
 
 use super::super::kept::{self, Memory};
@@ -19,7 +20,7 @@ use super::writer::{Known, Others};
 pub(in crate::rpc) struct Store(Box<dyn Memory>);
 
 /// Says that it is such a file, and which form of it.
-const MAGIC: u64 = u64::from_be_bytes(*b"mfswrt\0\x01");
+const MAGIC: u64 = u64::from_be_bytes(*b"mfswrt\0\x02");
 
 const HEADER: usize = 8;
 
@@ -41,8 +42,10 @@ const OTHERS: usize = 9;
 const AT: usize = 10;
 const SINCE: usize = 11;
 const LATEST: usize = 16;
-const COPY: usize = 22;
-const PLACE: usize = 75;
+/// The device of a file that is being changed, else 0, which no file system has; then its inode.
+const CHANGING: usize = 21;
+const COPY: usize = 24;
+const PLACE: usize = 76;
 
 /// Longest path, bytes; a longer one is not written.
 const MAX_PATH: usize = (PLACE - COPY - 1) * 8;
@@ -64,6 +67,28 @@ impl Store {
     /// What a daemon of the same boot has left, if this is it.
     pub(in crate::rpc) fn open(memory: Box<dyn Memory>, verifier: u64) -> Option<Self> {
         (memory.get(0) == MAGIC && memory.get(1) == verifier).then_some(Self(memory))
+    }
+
+    /// Ends the changes that were under way in what a daemon has left: their files have the versions that they have now.
+    pub(super) fn end_changes(
+        memory: Box<dyn Memory>,
+        version: impl Fn(InodeKey) -> Option<DataVersion>,
+    ) {
+        let store = Self(memory);
+        let places = (0..RECORDS).map(|at| HEADER + at * RECORD);
+        for place in
+            places.filter(|place| store.0.get(0) == MAGIC && store.0.get(place + USED) != 0)
+        {
+            let (device, inode) =
+                (store.0.get(place + CHANGING), store.0.get(place + CHANGING + 1));
+            if device != 0 {
+                // First: at a later time the file tells nothing.
+                store.0.set(place + CHANGING, 0);
+                if let Some(version) = version((((device >> 32) as u32, device as u32), inode)) {
+                    store.set_version(place + LATEST, version);
+                }
+            }
+        }
     }
 
     /// Writes a record that is not used.
@@ -113,6 +138,7 @@ impl Store {
             session: SessionId::new(word(SESSION))?,
             since: self.version(place + SINCE)?,
             latest: self.version(place + LATEST)?,
+            changing: None,
             others: match word(OTHERS) {
                 0 => Others::Nothing,
                 1 => Others::Perhaps,
@@ -137,6 +163,14 @@ impl Store {
         self.0.set(place + AT, known.at.as_secs());
         self.set_version(place + SINCE, known.since);
         self.set_version(place + LATEST, known.latest);
+        // Last: until the version is whole, the file is being changed.
+        match known.changing {
+            Some(((major, minor), inode)) => {
+                self.0.set(place + CHANGING + 1, inode);
+                self.0.set(place + CHANGING, u64::from(major) << 32 | u64::from(minor));
+            }
+            None => self.0.set(place + CHANGING, 0),
+        }
     }
 
     fn set_version(&self, at: usize, version: DataVersion) {

@@ -38,7 +38,7 @@ fn what_the_writer_does_itself_changes_nothing() {
     let (writers, a) = writer();
     writers.change_by(Some(&a), INO);
     assert!(writers.has(&a, INO) && !writers.has(&owner(2), INO));
-    assert!(writers.wrote(&a, INO, version(2)));
+    assert!(writers.wrote(&a, INO, Some(version(2))));
     assert_eq!(judged(&writers, &a, 1), Judgement::Unchanged, "also if it knows not all of it");
     assert_eq!(judged(&writers, &a, 2), Judgement::Unchanged);
 }
@@ -50,13 +50,13 @@ fn what_another_client_changes_is_a_change_unless_it_is_in_order() {
     let held = |holder| writers.judge(&a, INO, version(1), |session| session == holder);
     assert_eq!(held(session(1)), Judgement::Unchanged, "it was asked, and writes back");
     assert_eq!(held(session(2)), Judgement::Changed, "what another session holds is another lease");
-    assert!(!writers.wrote(&a, INO, version(2)));
+    assert!(!writers.wrote(&a, INO, Some(version(2))));
 }
 
 #[test]
 fn of_what_happens_beside_the_version_tells() {
     let (writers, a) = writer();
-    writers.wrote(&a, INO, version(2));
+    writers.wrote(&a, INO, Some(version(2)));
     let others = vec![Changed { ino: INO, names: false }];
     writers.note(&LocalChanges { others, ..LocalChanges::default() });
     let both = Judgement::Look([version(1), version(2)]);
@@ -70,7 +70,7 @@ fn of_a_stranger_the_version_tells_and_then_it_is_a_writer() {
     let (writers, a) = (Writers::default(), owner(1));
     assert_eq!(judged(&writers, &a, 1), Judgement::Look([version(1); 2]));
     writers.found_unchanged(NOW, (a, session(1)), INO, version(1));
-    writers.wrote(&a, INO, version(2));
+    writers.wrote(&a, INO, Some(version(2)));
     assert_eq!(judged(&writers, &a, 1), Judgement::Unchanged);
     writers.change_by(None, INO);
     assert_eq!(judged(&writers, &a, 1), Judgement::Changed);
@@ -88,7 +88,7 @@ fn what_is_left_of_an_earlier_lease_is_not_taken_for_what_a_later_one_stored() {
 #[test]
 fn a_lease_that_is_granted_again_after_nobody_did_anything_is_one() {
     let (writers, a) = writer();
-    writers.wrote(&a, INO, version(2));
+    writers.wrote(&a, INO, Some(version(2)));
     writers.granted(NOW, (a, session(2)), INO, version(2), None);
     assert_eq!(judged(&writers, &a, 1), Judgement::Unchanged);
 }
@@ -169,7 +169,7 @@ fn the_next_daemon_knows_who_has_changed_what_since_whom() {
     let place = Some(PathBuf::from("/d/f"));
     writers.granted(NOW, (a, session(1)), INO, version(1), place.clone());
     writers.granted(NOW, (b, session(2)), INO, version(1), None);
-    writers.wrote(&b, INO, version(2));
+    writers.wrote(&b, INO, Some(version(2)));
     writers.change_by(Some(&b), INO);
     writers.copied(NOW, (a, session(1)), INO, version(1), "/d/copy".into());
     writers.granted(NOW, (a, session(1)), other, version(3), None);
@@ -188,21 +188,45 @@ fn the_next_daemon_knows_who_has_changed_what_since_whom() {
     assert!(then.has(&b, INO) && !then.has(&a, other));
 }
 
+const INODE: InodeKey = ((2, 3), 4);
+
+/// The next daemon, when the caretaker has found the file in this version.
+fn next_after_a_look(words: Vec<u64>, found: DataVersion) -> Writers {
+    let memory = kept::Mortal::new(words, usize::MAX);
+    Store::end_changes(Box::new(memory.clone()), |inode| (inode == INODE).then_some(found));
+    Store::end_changes(Box::new(memory.clone()), |_| panic!("a second caretaker comes too late"));
+    next(memory.words())
+}
+
 #[test]
-fn a_write_that_was_not_noted_is_the_writers_own_if_nobody_else_could_write() {
+fn a_change_that_a_kill_cuts_short_is_the_writers_own_and_no_other_is() {
+    let a = owner(1);
+    let latest =
+        |memory: &kept::Mortal| next_after_a_look(memory.words(), version(9)).latest(&a, INO);
     let (writers, memory) = mortal(usize::MAX);
-    let (a, doubted) = (owner(1), INO.next());
-    for ino in [INO, doubted] {
-        writers.granted(NOW, (a, session(1)), ino, version(1), None);
+    writers.granted(NOW, (a, session(1)), INO, version(1), None);
+    assert_eq!(latest(&memory), Some(version(1)));
+    writers.writes(&a, INO, Some(INODE));
+    writers.writes(&a, INO, Some(INODE));
+    writers.wrote(&a, INO, Some(version(2)));
+    assert_eq!(latest(&memory), Some(version(9)), "one is under way still");
+    assert_eq!(next(memory.words()).latest(&a, INO), Some(version(2)), "nobody has looked");
+    writers.wrote(&a, INO, Some(version(3)));
+    assert_eq!(latest(&memory), Some(version(3)));
+}
+
+#[test]
+fn a_kill_while_a_version_is_noted_leaves_it_whole() {
+    let a = owner(1);
+    let made = DataVersion { size: 7, ..version(2) };
+    for stores in 0..32 {
+        let (writers, memory) = mortal(usize::MAX);
+        writers.granted(NOW, (a, session(1)), INO, version(1), None);
+        writers.writes(&a, INO, Some(INODE));
+        memory.kill_after(stores);
+        writers.wrote(&a, INO, Some(made));
+        assert_eq!(next_after_a_look(memory.words(), made).latest(&a, INO), Some(made), "{stores}");
     }
-    let others = vec![Changed { ino: doubted, names: false }];
-    writers.note(&LocalChanges { others, ..LocalChanges::default() });
-    let then = next(memory.words()).left_with(vec![version(2)]);
-    assert!(then.is_as_left((&a, INO), version(1), version(2)));
-    assert!(!then.is_as_left((&a, INO), version(1), version(3)), "it was changed after that");
-    assert!(!then.is_as_left((&a, INO), version(0), version(2)), "it knows an earlier lease");
-    assert!(!then.is_as_left((&a, doubted), version(1), version(2)), "perhaps before that");
-    assert!(!then.is_as_left((&owner(2), INO), version(1), version(2)));
 }
 
 /// Whenever it is killed, nobody's change is taken for none, and what nobody has changed is not lost.
@@ -214,7 +238,7 @@ fn a_kill_at_any_moment_leaves_what_is_so() {
         let (writers, memory) = mortal(stores);
         writers.granted(NOW, (a, session(1)), INO, version(1), Some("/d/f".into()));
         let is_granted = memory.left() > 0;
-        writers.wrote(&a, INO, version(2));
+        writers.wrote(&a, INO, Some(version(2)));
         let has_written = memory.left() > 0;
         let then = next(memory.words());
         match (is_granted, judged(&then, &a, 1)) {

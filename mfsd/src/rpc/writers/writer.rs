@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mfs::export::InodeKey;
 use mfs::types::{DataVersion, SessionId};
 
 use super::super::session::Owner;
@@ -25,8 +26,8 @@ pub(super) struct Writer {
     pub(super) noted: Option<usize>,
     /// It has lost its session: the file is to stay until it is known what it had stored.
     pub(super) anchor: Option<Anchor>,
-    /// It is of the daemon before, which knew of nobody else who had changed the file.
-    pub(super) was_alone: bool,
+    /// How many changes of its own are under way.
+    pub(super) changes: usize,
 }
 
 /// What is known of a writer.
@@ -39,6 +40,8 @@ pub(in crate::rpc) struct Known {
     pub(super) since: DataVersion,
     /// The latest that it has made.
     pub(super) latest: DataVersion,
+    /// The file, while it is making a later one.
+    pub(super) changing: Option<InodeKey>,
     pub(super) others: Others,
     /// Others had changed the file before this lease, and after an earlier one that was lost.
     pub(super) renewed: bool,
@@ -78,7 +81,7 @@ impl File {
 
 impl Writer {
     pub(super) const fn new(known: Known) -> Self {
-        Self { known, noted: None, anchor: None, was_alone: false }
+        Self { known, noted: None, anchor: None, changes: 0 }
     }
 }
 
@@ -96,6 +99,7 @@ impl Known {
             session,
             since: version,
             latest: version,
+            changing: None,
             others: Others::Nothing,
             renewed: false,
             removed: false,
