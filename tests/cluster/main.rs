@@ -14,6 +14,7 @@ mod figures;
 mod forming;
 mod frozen;
 mod held;
+mod kills;
 mod large_writes;
 mod late_answers;
 mod later;
