@@ -42,6 +42,7 @@ fn nothing_is_noticed(cluster: &Cluster) {
     for kill in 0..kills {
         // Mostly while mounts still take back what they had; now and then when they keep things back again.
         let pause = if kill % 8 == 0 { 2_000 } else { kill * 173 % 700 };
+        #[expect(clippy::disallowed_methods, reason = "it chooses a moment, and decides nothing")]
         thread::sleep(Duration::from_millis(pause));
         n2.kill_daemon();
         n2.start();
