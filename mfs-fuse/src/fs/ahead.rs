@@ -3,7 +3,8 @@
 //!
 //! A directory is listed again only when four times as many names were missed, or a moment after it was listed to its end:
 //! where others change it all the time, so that nothing of it is remembered for long, listing it costs no more than what
-//! was missed.
+//! was missed. Of a large directory little more than four entries are fetched for each name that was missed, and no more than
+//! can be remembered.
 //!
 //! Of the own node (dfsa=1), too, only mfsd says when something changes. So what is read of it again and again is listed
 //! there, as if it were another node's. But nobody depends on it: without mfsd the files are used as before.
@@ -29,13 +30,28 @@ const FIRST: u32 = 16;
 /// How many times as many are missed before the next time.
 const GROWTH: u32 = 4;
 
-/// Entries that are fetched for each name that was missed: together they cost about what its lookup did.
-const ENTRIES_EACH: u32 = 64;
+/// Entries that are fetched for each name that was missed, at first: a bet of a tenth of a second or two that all are wanted.
+const ENTRIES_AT_FIRST: u32 = 64;
+
+/// The most entries that are bet so at a time.
+const BET: u32 = 4_096;
+
+/// Entries that are fetched for each name beyond that: together they cost about what its lookup did.
+const ENTRIES_EACH: u32 = 4;
+
+/// A directory that is not listed to its end when so many names were missed is a large one: 10,240 entries were fetched.
+const LARGE: u32 = 256;
+
+/// When so many were missed it is listed for the last time: by then as much was fetched as a home lets be remembered.
+const LAST: u32 = 16_384;
+
+/// How long no name of a large directory is missed before it is one that was never listed.
+const QUIET: Duration = Duration::from_secs(10);
 
 /// How long anybody waits for mfsd to list a directory that is here: it may just be starting anew.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// How long after it was listed to its end a directory is one that was never listed.
+/// How long after it was listed to its end a small directory is one that was never listed.
 const MOMENT: Duration = Duration::from_millis(100);
 
 /// How often names of a directory were missed.
@@ -45,6 +61,8 @@ pub(super) struct Missed {
     next: u32,
     /// When it was listed to its end.
     listed: Option<Duration>,
+    /// When one was missed last.
+    last: Duration,
 }
 
 /// The directory that was listed last, if that was only in part: the next time it goes on from there.
@@ -55,7 +73,7 @@ pub(super) struct Unfinished(Mutex<Option<(NodeId, FileId, Listed)>>);
 
 impl Default for Missed {
     fn default() -> Self {
-        Self { names: 0, next: FIRST, listed: None }
+        Self { names: 0, next: FIRST, listed: None, last: Duration::ZERO }
     }
 }
 
@@ -67,7 +85,7 @@ impl Missed {
 
     /// Whether [`Self::add`] will say so next time.
     pub(super) const fn is_due(&self) -> bool {
-        self.names + 1 >= self.next
+        self.names.saturating_add(1) >= self.next
     }
 
     /// One more was missed. How many entries are to be fetched now, if any.
@@ -92,19 +110,26 @@ impl Missed {
     }
 
     fn add_names(&mut self, now: Duration, names: u32) -> Option<u32> {
-        if self.listed.is_some_and(|listed| listed + MOMENT <= now) {
+        let is_over = if self.next <= LARGE * GROWTH {
+            self.listed.is_some_and(|listed| listed + MOMENT <= now)
+        } else {
+            self.last + QUIET <= now
+        };
+        if is_over {
             *self = Self::default();
         }
+        self.last = now;
         self.count(names)
     }
 
     const fn count(&mut self, names: u32) -> Option<u32> {
         self.names = self.names.saturating_add(names);
-        if self.names < self.next {
+        if self.names < self.next || self.next > LAST {
             return None;
         }
-        self.next = self.next.saturating_mul(GROWTH);
-        Some(self.names.saturating_mul(ENTRIES_EACH))
+        let (bet, earned) = (self.next * ENTRIES_AT_FIRST, BET + self.next * ENTRIES_EACH);
+        self.next = if self.next < LAST { self.next * GROWTH } else { u32::MAX };
+        Some(if bet < earned { bet } else { earned })
     }
 }
 
@@ -227,12 +252,29 @@ mod tests {
     fn a_directory_is_listed_seldom_and_further_each_time() {
         let (mut missed, now) = (Missed::default(), Duration::ZERO);
         let listed: Vec<_> = (1..=1_024).filter_map(|n| Some((n, missed.add(now)?))).collect();
-        assert_eq!(listed, [(16, 1_024), (64, 4_096), (256, 16_384), (1_024, 65_536)]);
+        assert_eq!(listed, [(16, 1_024), (64, 4_096), (256, 5_120), (1_024, 8_192)]);
         let mut read = Missed::default();
         let listed: Vec<_> = (1..=64).filter_map(|n| Some((n, read.add_all(now)?))).collect();
-        assert_eq!(listed, [(1, 1_024), (4, 4_096), (16, 16_384), (64, 65_536)]);
-        let mut longest = Missed { names: u32::MAX - 1, next: u32::MAX, listed: None };
-        assert_eq!((longest.add(now), longest.add(now)), (Some(u32::MAX), Some(u32::MAX)));
+        assert_eq!(listed, [(1, 1_024), (4, 4_096), (16, 5_120), (64, 8_192)]);
+        let mut longest = Missed { names: u32::MAX - 1, next: u32::MAX, ..Missed::default() };
+        assert_eq!((longest.add(now), longest.add(now)), (None, None));
+    }
+
+    #[test]
+    fn what_is_too_large_to_be_remembered_is_not_listed_again_and_again() {
+        let (mut missed, mut fetched) = (Missed::default(), 0);
+        let mut now = Duration::ZERO;
+        for names in 1..=1_000_000 {
+            now += MOMENT / 100;
+            fetched += missed.add(now).unwrap_or(0);
+            assert!(fetched <= 6 * BET + 6 * names, "{fetched} entries for {names} names");
+            if fetched >= 100_000 {
+                missed.note_listed(now);
+            }
+        }
+        assert_eq!(fetched, 108_544);
+        let later = (0..FIRST).filter_map(|_| missed.add(now + QUIET));
+        assert_eq!(later.count(), 1, "another program begins");
     }
 
     #[test]
