@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,8 @@ pub(crate) struct ExportTree {
     pool: Pool,
     /// Most descriptors of one session.
     descriptors: usize,
+    /// A thread of the pool is at it, or will be.
+    is_making_room: Arc<AtomicBool>,
 }
 
 /// How long a mount below the export is held that nothing uses, so that it can be unmounted soon after.
@@ -56,8 +59,8 @@ impl Drop for LetGo {
 
 impl ExportTree {
     /// Serves `export` on the threads of `pool`; a session holds at most so many descriptors.
-    pub(crate) const fn new(export: Export, pool: Pool, descriptors: usize) -> Self {
-        Self { export, pool, descriptors }
+    pub(crate) fn new(export: Export, pool: Pool, descriptors: usize) -> Self {
+        Self { export, pool, descriptors, is_making_room: Arc::default() }
     }
 }
 
@@ -225,6 +228,17 @@ impl Tree for ExportTree {
             let watched = export.watch_less(&*interest, WATCH_IDLE);
             m::SERVER_FILES_WATCHED.set(i64::try_from(watched).unwrap_or(i64::MAX));
             export.release_idle(MOUNT_IDLE);
+        });
+    }
+
+    fn make_room(&self, interest: Arc<dyn Interest>) {
+        if !self.export.is_room_scarce() || self.is_making_room.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let (export, is_making_room) = (self.export.clone(), Arc::clone(&self.is_making_room));
+        self.pool.submit(move || {
+            export.make_room(&*interest);
+            is_making_room.store(false, Ordering::Release);
         });
     }
 

@@ -211,6 +211,7 @@ impl<T: Tree> FilesService<T> {
                 _ = ticks.tick() => {
                     self.tick();
                     self.forget_parked();
+                    self.dispatch.tree.make_room(Arc::<Coherence>::clone(&self.dispatch.coherence));
                 }
                 _ = rests.tick() => {
                     self.dispatch.review_beside();

@@ -202,6 +202,9 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// Does not block.
     fn rest(&self, _interest: Arc<dyn Interest>) {}
 
+    /// Has the oldest files given up if no more can be watched soon; called many times a second. Does not block.
+    fn make_room(&self, _interest: Arc<dyn Interest>) {}
+
     /// Whether every write through an open goes to the end of the file.
     fn appends(open: &Self::Open) -> bool;
 

@@ -29,6 +29,20 @@ pub(super) struct Marks {
     files: HashMap<InodeNo, FileMark>,
     /// Most files.
     most: usize,
+    leaving: Leaving,
+}
+
+/// The files that were told last to make room.
+#[derive(Debug, Default)]
+struct Leaving {
+    /// Those that may be watched still.
+    files: Vec<InodeNo>,
+    /// How many they were.
+    count: usize,
+    /// What they have as `used`, unless they are asked for again.
+    used: u64,
+    /// Until when others wait for them.
+    until: Option<Instant>,
 }
 
 /// A file of which writes are noticed.
@@ -54,6 +68,9 @@ const RESERVE: usize = 8;
 /// Most files that make room at a time: whoever remembers them has seconds to forget them all.
 const MOST_EVICTED: usize = 2_048;
 
+/// How long they are waited for before the next ones are told. Files that are written stay.
+const PATIENCE: Duration = Duration::from_secs(5);
+
 // === impl Marks ===
 
 impl Marks {
@@ -67,6 +84,7 @@ impl Marks {
             by_fsid: HashMap::new(),
             files: HashMap::new(),
             most,
+            leaving: Leaving::default(),
         }
     }
 
@@ -146,27 +164,48 @@ impl Marks {
 
     /// The files on which no reading under way relies.
     pub(super) fn idle_files(&self) -> Vec<Idle> {
+        self.idle_of(self.files.iter())
+    }
+
+    /// Those of them that were told last to make room.
+    pub(super) fn idle_leaving(&self) -> Vec<Idle> {
+        self.idle_of(self.leaving.files.iter().filter_map(|ino| self.files.get_key_value(ino)))
+    }
+
+    fn idle_of<'a>(&self, files: impl Iterator<Item = (&'a InodeNo, &'a FileMark)>) -> Vec<Idle> {
         let oldest = self.oldest_reading();
-        let idle = self.files.iter().filter(|(_, mark)| mark.used < oldest);
+        let idle = files.filter(|(_, mark)| mark.used < oldest);
         idle.map(|(ino, mark)| Idle { ino: *ino, file: mark.file.clone(), used: mark.used })
             .collect()
     }
 
+    /// How many files are to make room for others.
+    pub(super) fn surplus(&self) -> usize {
+        self.files.len().saturating_sub(self.most - self.most / RESERVE)
+    }
+
     /// The files that are to make room for others, if that is scarce: those that were asked for longest ago. They are the
-    /// youngest from now on, should they have to stay.
-    pub(super) fn evict(&mut self) -> Vec<InodeNo> {
-        let surplus = self.files.len().saturating_sub(self.most - self.most / RESERVE);
-        if surplus == 0 {
+    /// youngest from now on, should they have to stay. None before nearly all of the last ones have gone: so it goes as
+    /// fast as those who remember them forget, and no faster.
+    pub(super) fn evict(&mut self, now: Instant) -> Vec<InodeNo> {
+        let count = self.surplus().min(MOST_EVICTED);
+        let Self { files, leaving, .. } = self;
+        leaving.files.retain(|ino| files.get(ino).is_some_and(|mark| mark.used == leaving.used));
+        let is_awaited = leaving.files.len() > leaving.count / RESERVE
+            && leaving.until.is_some_and(|until| now < until);
+        if count == 0 || is_awaited {
             return Vec::new();
         }
-        let count = surplus.min(MOST_EVICTED);
-        let mut files: Vec<_> = self.files.iter_mut().collect();
+        let mut files: Vec<_> = files.iter_mut().collect();
         files.select_nth_unstable_by_key(count - 1, |(_, mark)| mark.used);
         let renew = |(ino, mark): (&InodeNo, &mut FileMark)| {
             mark.used = self.now;
             *ino
         };
-        files.into_iter().take(count).map(renew).collect()
+        let files: Vec<_> = files.into_iter().take(count).map(renew).collect();
+        *leaving =
+            Leaving { files: files.clone(), count, used: self.now, until: Some(now + PATIENCE) };
+        files
     }
 
     /// Forgets the mark of a file, unless a reading has used it since it was idle.
@@ -218,16 +257,23 @@ mod tests {
 
     #[test]
     fn the_oldest_make_room_when_it_is_scarce() {
-        let mut marks = Marks::new(8);
+        let (mut marks, now) = (Marks::new(8), clock::now());
         for number in 1..=8 {
-            assert_eq!(marks.evict(), []);
+            assert_eq!(marks.evict(now), []);
             let began = marks.begin();
             marks.add_file(ino(number), file(), began);
             marks.use_file(ino(1), began);
             marks.end(began);
         }
-        assert_eq!(marks.evict(), [ino(2)]);
-        assert_eq!(marks.evict(), [ino(3)], "that one has had to stay");
+        assert_eq!(marks.evict(now), [ino(2)]);
+        assert_eq!(marks.evict(now), [], "it is waited for");
+        let later = now + PATIENCE;
+        assert_eq!(marks.evict(later), [ino(3)], "that one has had to stay");
+        let leaving = marks.idle_leaving();
+        assert!(leaving.len() == 1 && marks.remove_idle(&leaving[0]));
+        assert_eq!(marks.evict(later), [], "there is room");
+        marks.add_file(ino(9), file(), marks.now());
+        assert_eq!(marks.evict(later), [ino(4)], "at once, since the one before has gone");
     }
 
     #[test]

@@ -35,6 +35,7 @@ use super::tree::Node;
 use crate::clock;
 use crate::types::op::Entry;
 use crate::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo};
+use marks::Idle;
 use watcher::Watcher;
 
 /// `FS_CASEFOLD_FL` of `linux/fs.h`.
@@ -210,7 +211,29 @@ impl Export {
             return 0;
         }
         let idle_files = watcher.marks().lock().idle_files();
-        for idle in idle_files.iter().filter(|idle| !interest.in_file(idle.ino)) {
+        self.unmark_unwanted(watcher, &idle_files, interest);
+        watcher.marks().lock().len()
+    }
+
+    /// Whether [`Self::make_room`] has something to do.
+    pub fn is_room_scarce(&self) -> bool {
+        self.tree.watch.0.get().is_some_and(|watcher| watcher.marks().lock().surplus() > 0)
+    }
+
+    /// Has the oldest files given up, and stops watching those that were. To be called many times a second while room is
+    /// scarce: what is not watched cannot be remembered, and who goes through a large tree then asks twice for each file.
+    pub fn make_room(&self, interest: &dyn Interest) {
+        let Some(watcher) = self.tree.watch.0.get() else { return };
+        let leaving = watcher.marks().lock().idle_leaving();
+        self.unmark_unwanted(watcher, &leaving, interest);
+        let evicted = watcher.marks().lock().evict(clock::now());
+        if !evicted.is_empty() {
+            interest.give_up(&evicted);
+        }
+    }
+
+    fn unmark_unwanted(&self, watcher: &Watcher, files: &[Idle], interest: &dyn Interest) {
+        for idle in files.iter().filter(|idle| !interest.in_file(idle.ino)) {
             match self.tree.find(&idle.file) {
                 Ok(Node::File(found)) => watcher.unmark_file(idle, Some(found.as_fd())),
                 Ok(Node::Barred(_)) | Err(Errno::Stale | Errno::NoEnt) => {
@@ -219,11 +242,6 @@ impl Export {
                 Err(_) => {} // it is tried again
             }
         }
-        let evicted = watcher.marks().lock().evict();
-        if !evicted.is_empty() {
-            interest.give_up(&evicted);
-        }
-        watcher.marks().lock().len()
     }
 
     /// Since when all changes of a file are noticed; `None` if they are not.

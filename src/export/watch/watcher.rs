@@ -28,7 +28,7 @@ use crate::types::{FileId, InodeNo};
 
 /// Most files of which writes are noticed: each stays in memory meanwhile, with about a KiB. Not more than
 /// half of what the user may have marks, since others need some, too.
-const MOST_FILES: usize = 65_536;
+const MOST_FILES: usize = 131_072;
 
 /// How long the thread lets changes gather. A process that writes without pause would wake it for each;
 /// meanwhile the kernel makes one event of all changes of one name.
