@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cluster::Follower;
 use crate::fs::pages::LOOK;
-use crate::fs::{MountedFs, Terms};
+use crate::fs::{Ebb, MountedFs, Terms};
 use crate::guardian::Guardian;
 use crate::mount::MountConfig;
 use crate::reports;
@@ -78,12 +78,20 @@ pub fn serve(config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result<()>
 /// What the kernel keeps on lease is let go in time, also when no node says anything any more, and at once when the
 /// machine has slept: the kernel's own clock has stood still meanwhile.
 async fn look_at_leases(fs: Arc<MountedFs>, guardian: Option<Arc<Guardian>>, mut looks: Ticks) {
+    let mut ebb = Ebb::default();
     loop {
         looks.next().await;
         if let Some(guardian) = &guardian {
             guardian.beat(since_boot());
         }
         fs.cache.look(since_boot());
+        if fs.has_ebbed(&mut ebb) {
+            let fs = Arc::clone(&fs);
+            tokio::task::spawn_blocking(move || {
+                fs.shrink();
+                crate::mount::give_back_memory();
+            });
+        }
     }
 }
 

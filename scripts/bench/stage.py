@@ -33,19 +33,19 @@ class Column(NamedTuple):
         return self.remount == MOUNT_AGAIN
 
 
-def make_store(place, touched=False):
+def make_store(place, touched=False, gigabytes=GIGABYTES, files=None):
     """An ext4 in memory: journal and all, but no disk whose moods would hide what software costs. `touched` writes to all of it once, where there is plenty: memory that
     a virtual machine has never used is slow, and who writes first would pay for it."""
     place.mkdir(parents=True, exist_ok=True)
     image = f"/dev/shm/mfs-bench-{os.getpid()}"
-    touched = touched and os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") > GIGABYTES << 31
+    touched = touched and os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") > gigabytes << 31
     try:
         with open(image, "wb") as file:
-            for _ in range(GIGABYTES << 10 if touched else 0):
+            for _ in range(gigabytes << 10 if touched else 0):
                 file.write(bytes(1 << 20))
-            file.truncate(GIGABYTES << 30)
+            file.truncate(gigabytes << 30)
         # Discarding would give the memory back.
-        subprocess.run(["mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0", image], check=True)
+        subprocess.run(["mkfs.ext4", "-q", "-F", *(["-N", str(files)] if files else []), "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0", image], check=True)
         subprocess.run(["mount", "-o", "loop,noatime", image, place], check=True)
     finally:
         os.unlink(image)

@@ -106,6 +106,12 @@ impl FileId {
         (!bytes.is_empty() && bytes.len() <= Self::MAX_LEN).then_some(Self(bytes))
     }
 
+    /// A copy that shares nothing with the message that this came in: kept for long, it would keep all of that.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0))
+    }
+
     /// The bytes, for the wire and for the server that sealed them.
     pub const fn as_bytes(&self) -> &Bytes {
         &self.0

@@ -78,6 +78,12 @@ impl FileName {
         }
         Ok(Self(bytes))
     }
+
+    /// A copy that shares nothing with the message that this came in: kept for long, it would keep all of that.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0))
+    }
 }
 
 // === impl XattrName ===

@@ -17,6 +17,7 @@ mod bound;
 mod busy;
 pub mod cache;
 mod direct;
+mod ebb;
 mod flights;
 mod forgotten;
 mod found;
@@ -67,6 +68,7 @@ use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, NodeId,
 
 pub use self::attributed::AttributedPage;
 pub use self::backing::Terms;
+pub use self::ebb::Ebb;
 pub use self::io::{Keeps, Opened, WriteWay};
 pub use self::known::Believed;
 pub use self::listing::Page;

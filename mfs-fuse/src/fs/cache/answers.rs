@@ -170,6 +170,7 @@ impl NodeCache {
             }
             collected.entries.extend(bare(&listing.entries));
             if listing.end {
+                collected.entries.shrink_to_fit();
                 inner.memory.complete(ino, collected.version, Arc::new(collected.entries));
             } else {
                 *collecting = Some(collected);

@@ -40,6 +40,11 @@ impl Lent {
         }
     }
 
+    /// Frees the room of those that were taken.
+    pub(super) fn shrink(&mut self) {
+        self.files.shrink_to_fit();
+    }
+
     /// The numbers of all files.
     pub(super) fn take_all(&mut self) -> Vec<InodeNo> {
         self.files.drain().flat_map(|(_, numbers)| numbers).collect()

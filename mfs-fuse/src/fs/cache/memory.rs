@@ -20,15 +20,15 @@ const LONGEST_XATTR: usize = 1_024;
 /// Most extended attributes remembered of a file, those included that it does not have.
 const MOST_XATTRS: usize = 16;
 
-/// About what a file, a name and an entry of a listing take beside their bytes.
-const FILE_BYTES: usize = 320;
-const NAME_BYTES: usize = 112;
-const ENTRY_BYTES: usize = 72;
+/// About what a file, a name and an entry of a listing take beside their bytes; a file has places in several tables, too.
+const FILE_BYTES: usize = size_of::<Remembered>() + 128;
+const NAME_BYTES: usize = size_of::<(FileName, Name)>() * 3 / 2;
+const ENTRY_BYTES: usize = size_of::<DirEntry>() + 32;
 
 /// Everything remembered of a node.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    files: HashMap<InodeNo, Remembered>,
+    files: HashMap<InodeNo, Box<Remembered>>,
     /// The files in the order in which they came; some may be gone.
     order: VecDeque<InodeNo>,
     /// Those of which something was read, likewise.
@@ -100,10 +100,13 @@ impl Memory {
 
     /// Forgets everything.
     pub(super) fn clear(&mut self) {
-        self.files.clear();
-        self.order.clear();
-        self.read.clear();
-        (self.bytes, self.content_bytes) = (0, 0);
+        *self = Self { last_version: self.last_version, ..Self::default() };
+    }
+
+    /// Frees the room of what was forgotten.
+    pub(super) fn shrink(&mut self) {
+        self.files.shrink_to_fit();
+        self.order.shrink_to_fit();
     }
 
     /// Drops what lies under these leases.
@@ -207,7 +210,7 @@ impl Memory {
     /// another one is forgotten.
     pub(super) fn reach(&mut self, directory: InodeNo, file: &FileId) {
         if !self.is_reached(directory, file) {
-            let reached = FileId::from_bytes(Bytes::copy_from_slice(file.as_bytes()));
+            let reached = Some(file.detached());
             self.make(directory).directory = Some(Directory { reached, ..Directory::default() });
             self.weigh(directory);
         }
@@ -294,7 +297,7 @@ impl Memory {
 
     /// Notes what an answer said of a name.
     pub(super) fn set_name(&mut self, directory: InodeNo, name: &FileName, found: Option<&Entry>) {
-        let name = own_name(name);
+        let name = name.detached();
         let found = found.map_or(Name::Absent, own_entry);
         self.make(directory).directory.get_or_insert_default().names.insert(name, found);
         self.weigh(directory);
@@ -311,7 +314,7 @@ impl Memory {
         if found == Name::Absent && known.is_complete {
             known.names.remove(name);
         } else {
-            known.names.insert(own_name(name), found);
+            known.names.insert(name.detached(), found);
         }
         self.weigh(directory);
     }
@@ -334,7 +337,7 @@ impl Memory {
         for entry in entries {
             let found = entry.entry.as_ref().map_or(Name::Unknown, own_entry);
             if found != Name::Unknown || !known.names.contains_key(&entry.name) {
-                known.names.insert(own_name(&entry.name), found);
+                known.names.insert(entry.name.detached(), found);
             }
         }
         self.weigh(directory);
@@ -428,7 +431,7 @@ impl Remembered {
 }
 
 /// Puts a file at the end of a queue of files. What was forgotten leaves its place behind, for a while.
-fn line_up(queue: &mut VecDeque<InodeNo>, files: &HashMap<InodeNo, Remembered>, ino: InodeNo) {
+fn line_up(queue: &mut VecDeque<InodeNo>, files: &HashMap<InodeNo, Box<Remembered>>, ino: InodeNo) {
     queue.push_back(ino);
     if queue.len() > 2 * files.len() + 64 {
         let mut seen = HashSet::new();
@@ -436,19 +439,14 @@ fn line_up(queue: &mut VecDeque<InodeNo>, files: &HashMap<InodeNo, Remembered>, 
     }
 }
 
-fn own_name(name: &FileName) -> FileName {
-    FileName::parse(Bytes::copy_from_slice(name.as_bytes())).unwrap_or_else(|_| name.clone())
-}
-
 fn own_entry(entry: &Entry) -> Name {
-    let bytes = Bytes::copy_from_slice(entry.file.as_bytes());
-    FileId::from_bytes(bytes).map_or(Name::Unknown, |file| Name::File(file, entry.attr.ino))
+    Name::File(entry.file.detached(), entry.attr.ino)
 }
 
 /// Entries of a listing as they are remembered: without ids and attributes, which have their own place.
 pub(super) fn bare(entries: &[DirEntry]) -> impl Iterator<Item = DirEntry> {
     entries.iter().map(|entry| DirEntry {
-        name: own_name(&entry.name),
+        name: entry.name.detached(),
         entry: None,
         ..entry.clone()
     })

@@ -51,8 +51,12 @@ use super::later::Later;
 use super::pages::{Key, Pages};
 use super::write_behind::WriteBehind;
 
-/// Most bytes that are remembered of all nodes together, beside the contents of files.
-const LIMIT: usize = 64 << 20;
+/// Most bytes that are remembered of all nodes together, beside the contents of files: some 120,000 files.
+const LIMIT: usize = 128 << 20;
+
+/// About what is remembered of a file with its name, and what stays however much the kernel forgets.
+const FILE_BYTES: usize = 1 << 10;
+const LEAST: usize = 16 << 20;
 
 /// What goes with leases on the names and attributes of a node whose files are used directly.
 const OF_NAMES: u64 = features::LEASES
@@ -158,13 +162,7 @@ impl Cache {
     /// Forgets the oldest where too much is remembered. To be called after something was added.
     pub fn trim(&self) {
         let nodes = self.nodes.read();
-        let bytes = |node: &Arc<NodeCache>| node.bytes.load(Relaxed);
-        while nodes.values().map(bytes).sum::<usize>() > LIMIT {
-            let Some(largest) = nodes.values().max_by_key(|node| bytes(node)) else { return };
-            if !largest.evict() {
-                break;
-            }
-        }
+        evict_beyond(nodes.values(), LIMIT);
         let contents = |node: &Arc<NodeCache>| node.content_bytes.load(Relaxed);
         let room = self.room.lock().0.max(room::LEAST);
         while nodes.values().map(contents).sum::<usize>() > room {
@@ -172,6 +170,18 @@ impl Cache {
             if !largest.evict_contents() {
                 return;
             }
+        }
+    }
+
+    /// Remembers no more than goes with so many files that the kernel knows, and frees the room of the rest.
+    pub(super) fn shrink(&self, now: Duration, files: usize) {
+        let nodes: Vec<_> = self.nodes.read().values().cloned().collect();
+        evict_beyond(&nodes, files.saturating_mul(FILE_BYTES).max(LEAST));
+        for node in nodes {
+            let mut inner = node.inner.lock();
+            inner.memory.shrink();
+            inner.names.shrink(now);
+            inner.lent.shrink();
         }
     }
 
@@ -322,6 +332,16 @@ impl LeaseKeeper for Cache {
 
     fn was_used(&self, node: NodeId) -> bool {
         self.node(node).used.swap(false, Relaxed)
+    }
+}
+
+/// Forgets the oldest of the node of which most is remembered, until all together take so many bytes at most.
+fn evict_beyond<'a>(nodes: impl IntoIterator<Item = &'a Arc<NodeCache>> + Clone, limit: usize) {
+    let bytes = |node: &&Arc<NodeCache>| node.bytes.load(Relaxed);
+    while nodes.clone().into_iter().map(|node| bytes(&node)).sum::<usize>() > limit {
+        if !nodes.clone().into_iter().max_by_key(bytes).is_some_and(|largest| largest.evict()) {
+            return;
+        }
     }
 }
 

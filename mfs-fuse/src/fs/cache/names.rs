@@ -79,10 +79,20 @@ impl Names {
         names.filter(move |name| name.until > now).map(|name| &name.at)
     }
 
+    /// Frees the room of those that are over.
+    pub(super) fn shrink(&mut self, now: Duration) {
+        self.sort_out(now);
+        self.files.shrink_to_fit();
+    }
+
+    fn sort_out(&mut self, now: Duration) {
+        self.files.retain(|_, names| names.iter().any(|name| name.until > now));
+        self.room = 2 * self.files.len();
+    }
+
     fn add(&mut self, now: Duration, file: InodeNo, believed: Believed) {
         if self.files.len() >= self.room.max(MANY) {
-            self.files.retain(|_, names| names.iter().any(|name| name.until > now));
-            self.room = 2 * self.files.len();
+            self.sort_out(now);
         }
         let names = self.files.entry(file).or_default();
         names.retain(|other| other.until > now && other.at != believed.at);

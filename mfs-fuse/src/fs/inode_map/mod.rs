@@ -7,11 +7,14 @@
 //! A file that its home shows at two places (a bind mount) is two subjects, since each place has permissions and mounts of
 //! its own. Programs see one number of it: by that they notice that they would copy a file over itself.
 //!
+//! The kernel may know millions of files, so an entry is small, and shares nothing with the message that it came in.
+//!
 //! Lock order: `InodeMap::inner` is a leaf; nothing is called while it is held.
 
 use std::collections::hash_map::{Entry, RandomState};
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hasher};
+use std::sync::Arc;
 
 use mfs::sync::Mutex;
 use mfs::telemetry::instruments::Held;
@@ -58,7 +61,7 @@ pub struct InodeMap {
 #[derive(Debug, Default)]
 struct Inner {
     by_number: HashMap<InodeNo, Known>,
-    by_subject: HashMap<Subject, InodeNo>,
+    by_subject: HashMap<Arc<Subject>, InodeNo>,
     /// Where the kernel has directories.
     by_place: HashMap<(InodeNo, FileName), InodeNo>,
     /// Numbers that programs see of subjects with other ones, and of how many.
@@ -72,7 +75,7 @@ struct Inner {
 
 #[derive(Debug)]
 struct Known {
-    subject: Subject,
+    subject: Arc<Subject>,
     /// The number that programs see.
     shown: InodeNo,
     /// How often the kernel was told of it and has not yet forgotten.
@@ -80,7 +83,7 @@ struct Known {
     /// Of a directory: its attributes when they were last seen.
     directory: Option<Box<Attr>>,
     /// Of a directory: where the kernel has it.
-    place: Option<(InodeNo, FileName)>,
+    place: Option<Box<(InodeNo, FileName)>>,
     /// Its home names it by another id by now.
     is_old: bool,
     _counted: Held,
@@ -99,6 +102,16 @@ impl Subject {
             Self::NodeRoot(node) => hashed(&[b"node", node.as_bytes()]),
             Self::File { file, .. } => hashed(&[b"file", file.as_bytes()]),
         }
+    }
+
+    /// A copy to be kept for long.
+    fn detached(&self) -> Arc<Self> {
+        Arc::new(match self {
+            Self::File { node, file, home } => {
+                Self::File { node: *node, file: file.detached(), home: *home }
+            }
+            other => other.clone(),
+        })
     }
 
     /// Whether both are one file of one node, perhaps at two places.
@@ -130,14 +143,15 @@ impl InodeMap {
             return number;
         }
         if let Some(number) = inner.old_number(subject, wanted) {
-            inner.renew(number, subject.clone());
+            inner.renew(number, subject);
             if let Some(known) = inner.by_number.get_mut(&number) {
                 known.lookups += 1;
             }
             return number;
         }
-        let number = inner.insert(subject, wanted);
-        inner.by_subject.insert(subject.clone(), number);
+        let subject = subject.detached();
+        let number = inner.insert(&subject, wanted);
+        inner.by_subject.insert(subject, number);
         number
     }
 
@@ -147,7 +161,7 @@ impl InodeMap {
         inner.outdated.insert(node);
         for known in inner.by_number.values_mut() {
             known.is_old |=
-                matches!(&known.subject, Subject::File { node: home, .. } if *home == node);
+                matches!(&*known.subject, Subject::File { node: home, .. } if *home == node);
         }
     }
 
@@ -159,15 +173,15 @@ impl InodeMap {
     /// Where the kernel has a directory whose id is old.
     pub fn old_place(&self, number: InodeNo) -> Option<(InodeNo, FileName)> {
         let inner = self.inner.lock();
-        inner.by_number.get(&number).filter(|known| known.is_old)?.place.clone()
+        inner.by_number.get(&number).filter(|known| known.is_old)?.place.as_deref().cloned()
     }
 
     /// The home of a file names it so by now.
     pub fn renew(&self, number: InodeNo, file: FileId) {
         let mut inner = self.inner.lock();
-        let subject = inner.by_number.get(&number).map(|known| known.subject.clone());
-        if let Some(Subject::File { node, home, .. }) = subject {
-            inner.renew(number, Subject::File { node, file, home });
+        let subject = inner.by_number.get(&number).map(|known| &*known.subject);
+        if let Some(&Subject::File { node, home, .. }) = subject {
+            inner.renew(number, &Subject::File { node, file, home });
         }
     }
 
@@ -177,7 +191,7 @@ impl InodeMap {
         if !inner.by_subject.contains_key(after)
             && let Some(&number) = inner.by_subject.get(before)
         {
-            inner.renew(number, after.clone());
+            inner.renew(number, after);
         }
     }
 
@@ -195,7 +209,7 @@ impl InodeMap {
 
     /// Counts a lookup of `subject` under a number that it has beside its own, for this time only.
     pub fn admit_beside(&self, subject: &Subject, wanted: InodeNo) -> InodeNo {
-        self.inner.lock().insert(subject, wanted)
+        self.inner.lock().insert(&subject.detached(), wanted)
     }
 
     /// Whether a number is one that its subject has beside its own.
@@ -209,13 +223,13 @@ impl InodeMap {
     pub fn is_moved(&self, subject: &Subject, parent: InodeNo) -> bool {
         let inner = self.inner.lock();
         let known = inner.by_subject.get(subject).and_then(|number| inner.by_number.get(number));
-        known.and_then(|known| known.place.as_ref()).is_some_and(|(place, _)| *place != parent)
+        known.and_then(|known| known.place.as_deref()).is_some_and(|(place, _)| *place != parent)
     }
 
     /// Whether the kernel has this directory here.
     pub fn is_at(&self, number: InodeNo, parent: InodeNo, name: &FileName) -> bool {
         let inner = self.inner.lock();
-        let place = inner.by_number.get(&number).and_then(|known| known.place.as_ref());
+        let place = inner.by_number.get(&number).and_then(|known| known.place.as_deref());
         place.is_some_and(|(directory, called)| *directory == parent && called == name)
     }
 
@@ -272,7 +286,7 @@ impl InodeMap {
         if number == InodeNo::ROOT {
             return Some(Subject::Top);
         }
-        self.inner.lock().by_number.get(&number).map(|known| known.subject.clone())
+        self.inner.lock().by_number.get(&number).map(|known| Subject::clone(&known.subject))
     }
 
     /// Notes the attributes of a directory: it may be removed, and be the working directory of somebody.
@@ -311,11 +325,24 @@ impl InodeMap {
             inner.by_subject.remove(&known.subject);
         }
         if let Some(place) = known.place
-            && inner.by_place.get(&place) == Some(&number)
+            && inner.by_place.get(&*place) == Some(&number)
         {
-            inner.by_place.remove(&place);
+            inner.by_place.remove(&*place);
         }
-        Some(known.subject)
+        Some(Arc::unwrap_or_clone(known.subject))
+    }
+
+    /// How many numbers the kernel knows.
+    pub(super) fn count(&self) -> usize {
+        self.inner.lock().by_number.len()
+    }
+
+    /// Frees the room of what was forgotten.
+    pub(super) fn shrink(&self) {
+        let mut inner = self.inner.lock();
+        inner.by_number.shrink_to_fit();
+        inner.by_subject.shrink_to_fit();
+        inner.by_place.shrink_to_fit();
     }
 }
 
@@ -334,10 +361,11 @@ impl Inner {
         old.next().is_none().then_some(first)
     }
 
-    fn renew(&mut self, number: InodeNo, subject: Subject) {
+    fn renew(&mut self, number: InodeNo, subject: &Subject) {
         let Some(known) = self.by_number.get_mut(&number) else { return };
+        let subject = subject.detached();
         known.is_old = false;
-        let before = std::mem::replace(&mut known.subject, subject.clone());
+        let before = std::mem::replace(&mut known.subject, Arc::clone(&subject));
         if self.by_subject.get(&before) == Some(&number) {
             self.by_subject.remove(&before);
         }
@@ -346,7 +374,7 @@ impl Inner {
     }
 
     /// Takes in a subject under the wanted number, or the next that is free.
-    fn insert(&mut self, subject: &Subject, wanted: InodeNo) -> InodeNo {
+    fn insert(&mut self, subject: &Arc<Subject>, wanted: InodeNo) -> InodeNo {
         let first = near(wanted).next().unwrap_or(wanted);
         let (mut number, mut shown) = (first, first);
         if self.is_taken(first) {
@@ -360,7 +388,7 @@ impl Inner {
             *self.shown_of_others.entry(shown).or_default() += 1;
         }
         let known = Known {
-            subject: subject.clone(),
+            subject: Arc::clone(subject),
             shown,
             lookups: 1,
             directory: None,
@@ -405,14 +433,15 @@ impl Inner {
 
     fn place(&mut self, number: InodeNo, place: (InodeNo, FileName)) {
         let Some(known) = self.by_number.get_mut(&number) else { return };
-        if known.place.as_ref() == Some(&place) {
+        if known.place.as_deref() == Some(&place) {
             return;
         }
-        let before = known.place.replace(place.clone());
+        let place = (place.0, place.1.detached());
+        let before = known.place.replace(Box::new(place.clone()));
         if let Some(before) = before
-            && self.by_place.get(&before) == Some(&number)
+            && self.by_place.get(&*before) == Some(&number)
         {
-            self.by_place.remove(&before);
+            self.by_place.remove(&*before);
         }
         self.by_place.insert(place, number);
     }
@@ -421,7 +450,7 @@ impl Inner {
     fn leave(&mut self, place: &(InodeNo, FileName)) -> Option<InodeNo> {
         let number = self.by_place.remove(place)?;
         let known = self.by_number.get_mut(&number)?;
-        known.place.take_if(|own| own == place)?;
+        known.place.take_if(|own| **own == *place)?;
         Some(number)
     }
 }
@@ -455,144 +484,4 @@ fn hashed(parts: &[&[u8]]) -> InodeNo {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn file(bytes: &'static [u8]) -> Subject {
-        Subject::File {
-            node: NodeId::from_digest([7; 32]),
-            file: FileId::from_bytes(bytes.into()).unwrap(),
-            home: number(50),
-        }
-    }
-
-    fn number(number: u64) -> InodeNo {
-        InodeNo::new(number).unwrap()
-    }
-
-    #[test]
-    fn a_number_lives_as_long_as_its_lookup_count() {
-        let map = InodeMap::new();
-        assert_eq!(map.admit(&file(b"a"), number(50)), number(50));
-        assert_eq!(map.admit(&file(b"a"), number(50)), number(50));
-        map.forget(number(50), 1);
-        assert_eq!(map.find(number(50)), Some(file(b"a")));
-        map.forget(number(50), 1);
-        assert_eq!(map.find(number(50)), None);
-        assert_eq!(map.number_of(&file(b"a")), None);
-    }
-
-    #[test]
-    fn a_collision_takes_the_next_free_number() {
-        let map = InodeMap::new();
-        assert_eq!(map.admit(&file(b"a"), number(50)), number(50));
-        assert_eq!(map.admit(&file(b"b"), number(50)), number(51));
-        assert_eq!(map.admit(&file(b"c"), number(50)), number(52));
-        assert_eq!(map.admit(&file(b"b"), number(50)), number(51), "it keeps the number it has");
-        map.forget(number(51), 9);
-        assert_eq!(map.find(number(51)), None);
-        assert_eq!(map.find(number(52)), Some(file(b"c")));
-    }
-
-    #[test]
-    fn programs_see_one_number_of_a_file_at_two_places_and_others_of_other_files() {
-        let map = InodeMap::new();
-        let of = |node: u8, home: u64, place: &'static [u8]| Subject::File {
-            node: NodeId::from_digest([node; 32]),
-            file: FileId::from_bytes(place.into()).unwrap(),
-            home: number(home),
-        };
-        let admit = |subject: &Subject, wanted| {
-            let here = map.admit(subject, number(wanted));
-            (here.get(), map.shown(here).get())
-        };
-        assert_eq!(admit(&of(1, 50, b"a"), 50), (50, 50));
-        assert_eq!(admit(&of(1, 50, b"b"), 50), (51, 50));
-        assert_eq!(admit(&of(2, 50, b"c"), 50), (52, 52), "of another node");
-        assert_eq!(admit(&of(1, 51, b"d"), 51), (53, 53), "another file");
-        map.forget(number(50), 1);
-        assert_eq!(admit(&of(2, 50, b"e"), 50), (54, 52), "50 is still to be seen");
-        assert_eq!(admit(&of(1, 50, b"a"), 50), (55, 50));
-        for known in [51, 55] {
-            map.forget(number(known), 1);
-        }
-        assert_eq!(admit(&of(3, 50, b"f"), 50), (50, 50), "nobody sees it any more");
-        assert_eq!(map.shown(number(51)), number(51), "it is forgotten");
-    }
-
-    #[test]
-    fn who_gives_all_files_one_number_makes_nobody_wait() {
-        let map = InodeMap::new();
-        let subject = |index: u64| Subject::File {
-            node: NodeId::from_digest([7; 32]),
-            file: FileId::from_bytes(index.to_le_bytes().to_vec().into()).unwrap(),
-            home: number(50),
-        };
-        let near =
-            (0..50_000).filter(|index| map.admit(&subject(*index), number(50)).get() < 1_000);
-        assert_eq!(near.count(), NEAR);
-        assert_eq!(map.inner.lock().by_number.len(), 50_000, "each has its own");
-    }
-
-    #[test]
-    fn a_directory_is_where_it_was_found_or_moved_to_last() {
-        let map = InodeMap::new();
-        let name = |name: &'static str| FileName::parse(name.as_bytes()).unwrap();
-        let (a, b) = (file(b"a"), file(b"b"));
-        let [one, two] = [&a, &b].map(|subject| map.admit(subject, number(50)));
-        assert!(!map.is_moved(&a, number(2)), "it is nowhere yet");
-        map.place(one, number(2), &name("x"));
-        map.place(two, number(3), &name("y"));
-        assert!(!map.is_moved(&a, number(2)) && map.is_moved(&a, number(3)));
-        map.renamed((number(2), &name("x")), (number(3), &name("y")), true);
-        assert!(map.is_moved(&a, number(2)) && map.is_moved(&b, number(3)));
-        map.renamed((number(3), &name("y")), (number(2), &name("y")), false);
-        assert!(!map.is_moved(&a, number(2)), "back");
-        let beside = map.admit_beside(&a, one);
-        assert_eq!(map.find(beside), Some(a.clone()));
-        assert!(map.is_beside(beside) && !map.is_beside(one));
-        map.forget(beside, 1);
-        assert_eq!(map.number_of(&a), Some(one));
-    }
-
-    #[test]
-    fn a_file_that_has_another_id_keeps_its_number() {
-        let map = InodeMap::new();
-        let name = FileName::parse(b"x".as_slice()).unwrap();
-        assert_eq!(map.admit(&file(b"a"), number(50)), number(50));
-        map.place(number(50), number(2), &name);
-        assert_eq!(map.old_place(number(50)), None);
-        map.outdate(NodeId::from_digest([8; 32]));
-        assert!(map.is_current(&file(b"a")), "that is another node");
-        map.outdate(NodeId::from_digest([7; 32]));
-        assert!(!map.is_current(&file(b"a")));
-        assert_eq!(map.old_place(number(50)), Some((number(2), name)));
-        assert_eq!(map.admit(&file(b"b"), number(50)), number(50));
-        assert!(map.is_current(&file(b"b")) && !map.is_current(&file(b"a")));
-        assert_eq!(map.admit(&file(b"c"), number(50)), number(51), "that is another file");
-        map.forget(number(50), 1);
-        assert_eq!(map.find(number(50)), Some(file(b"b")), "it was looked up twice");
-        map.forget(number(50), 1);
-        assert_eq!(map.number_of(&file(b"b")), None);
-    }
-
-    #[test]
-    fn the_root_is_never_given_away_and_never_forgotten() {
-        let map = InodeMap::new();
-        assert_eq!(map.admit(&file(b"a"), InodeNo::ROOT), number(2));
-        let last = number(u64::MAX >> 1);
-        assert_eq!(map.admit(&file(b"b"), last), last);
-        assert_eq!(map.admit(&file(b"c"), last), number(3), "wraps past the root");
-        map.forget(InodeNo::ROOT, 5);
-        assert_eq!(map.find(InodeNo::ROOT), Some(Subject::Top));
-    }
-
-    #[test]
-    fn links_have_one_inode_for_each_target() {
-        let link =
-            |target: &str| Subject::Link { name: "here".to_owned(), target: target.to_owned() };
-        assert_ne!(link("n1").number(), link("n2").number());
-        assert_eq!(link("n1").number(), link("n1").number());
-        assert!(link("n1").number().get() <= u64::MAX >> 1);
-    }
-}
+mod tests;
