@@ -290,6 +290,6 @@ fn old_files_make_room_for_new_ones() {
     n2.configure("");
     n2.run("cd /data && mkdir old new && touch $(seq -f old/%g 300) $(seq -f new/%g 10)");
     let asks = |directory| requests_of(n1, directory, "stat *; stat *", "stat *");
-    assert!(asks("/mfs/n2/data/old") > 0, "there is room for 200");
+    assert!(asks("/mfs/n2/data/old") >= 100, "there is room for 200");
     eventually("the new ones are remembered", LONG, || asks("/mfs/n2/data/new") == 0);
 }
