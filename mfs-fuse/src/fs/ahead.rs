@@ -3,8 +3,8 @@
 //!
 //! A directory is listed again only when four times as many names were missed, or a moment after it was listed to its end:
 //! where others change it all the time, so that nothing of it is remembered for long, listing it costs no more than what
-//! was missed. Of a large directory little more than four entries are fetched for each name that was missed, and no more than
-//! can be remembered.
+//! was missed. Of a large directory little more than four entries are fetched for each name that was missed, and 108,544 in
+//! all: a fixed number, somewhat below what a home lets be remembered by default.
 //!
 //! Of the own node (dfsa=1), too, only mfsd says when something changes. So what is read of it again and again is listed
 //! there, as if it were another node's. But nobody depends on it: without mfsd the files are used as before.
@@ -42,7 +42,7 @@ const ENTRIES_EACH: u32 = 4;
 /// A directory that is not listed to its end when so many names were missed is a large one: 10,240 entries were fetched.
 const LARGE: u32 = 256;
 
-/// When so many were missed it is listed for the last time: by then as much was fetched as a home lets be remembered.
+/// When so many were missed it is listed for the last time: 108,544 entries are fetched by then.
 const LAST: u32 = 16_384;
 
 /// How long no name of a large directory is missed before it is one that was never listed.

@@ -51,7 +51,7 @@ use super::later::Later;
 use super::pages::{Key, Pages};
 use super::write_behind::WriteBehind;
 
-/// Most bytes that are remembered of all nodes together, beside the contents of files: some 120,000 files.
+/// Most bytes that are remembered of all nodes together, beside the contents of files; see [`FILE_BYTES`].
 const LIMIT: usize = 128 << 20;
 
 /// About what is remembered of a file with its name, and what stays however much the kernel forgets.
