@@ -35,6 +35,7 @@ mod delegation;
 mod execute;
 mod fd_budget;
 mod file_id;
+mod fstab;
 mod glance;
 mod held;
 mod hidden;
@@ -296,6 +297,13 @@ impl Export {
     pub fn is_mounted_below(&self, file: &FileId) -> bool {
         let root = self.tree.mounts.root().key;
         !matches!(self.tree.seal.unseal(file), Ok(FileRef::Handle(key, _)) if key == root)
+    }
+
+    /// Whether a file must not be kept open for long, since somebody may want to unmount its file system: that is mounted
+    /// below the tree, and /etc/fstab does not say that it stays. Where that is not known, it must not.
+    pub fn may_be_unmounted(&self, file: &FileId) -> bool {
+        let Ok(FileRef::Handle(key, _)) = self.tree.seal.unseal(file) else { return true };
+        !self.tree.mounts.at_hand(key).is_some_and(|mount| mount.stays)
     }
 
     /// What this kernel offers.

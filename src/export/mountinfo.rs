@@ -131,7 +131,7 @@ pub(super) fn first_u64(digest: &[u8]) -> u64 {
 }
 
 /// The kernel writes blanks, tabs, line ends and backslashes in paths as `\ooo`.
-fn unescape(field: &[u8]) -> Vec<u8> {
+pub(super) fn unescape(field: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(field.len());
     let mut rest = field;
     while let Some((&byte, tail)) = rest.split_first() {

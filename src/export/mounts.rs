@@ -21,6 +21,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Statx, StatxFlags};
 
 use super::abilities::Abilities;
 use super::fd_budget::{FdBudget, FdSlot};
+use super::fstab;
 use super::mountinfo::{self, MountLine, PlaceKey};
 use super::sys::{self, HandleUse};
 use crate::sync::Mutex;
@@ -49,6 +50,8 @@ pub(super) struct Mount {
     handles: Option<OwnedFd>,
     /// Its file system has all it says of files in this machine.
     at_once: bool,
+    /// Nobody is expected to unmount it while the tree is served.
+    pub(super) stays: bool,
     /// When it was last needed, seconds since [`Mounts::began`].
     used: AtomicU64,
     _slot: Option<FdSlot>,
@@ -87,6 +90,7 @@ impl Mount {
         fd: BorrowedFd<'_>,
         id: u64,
         place: PlaceKey,
+        stays: bool,
         abilities: Abilities,
         slot: Option<FdSlot>,
     ) -> Result<Self, Errno> {
@@ -94,7 +98,7 @@ impl Mount {
         let key = MountKey { fs: FsKey::of(fd, &stat)?, place };
         let handles = if abilities.handles { handle_door(fd, &stat) } else { None };
         let at_once = AT_ONCE.contains(&(rustix::fs::fstatfs(fd)?.f_type as u64));
-        Ok(Self { key, id, handles, at_once, used: AtomicU64::new(0), _slot: slot })
+        Ok(Self { key, id, handles, at_once, stays, used: AtomicU64::new(0), _slot: slot })
     }
 
     /// Whether what the kernel has in memory of its files is had without waiting for another machine or process.
@@ -148,7 +152,7 @@ impl Mounts {
         let lines = mountinfo::read()?;
         // In a chroot that is not itself a mount, the kernel does not list what holds it.
         let key = lines.iter().find(|line| line.id == id).map_or(PlaceKey(0), MountLine::key);
-        let root = Arc::new(Mount::new(root, id, key, abilities, None)?);
+        let root = Arc::new(Mount::new(root, id, key, true, abilities, None)?);
         let known = Mutex::new(HashMap::new());
         Ok(Self { root, place, abilities, budget, began: crate::clock::now(), known })
     }
@@ -249,7 +253,8 @@ impl Mounts {
             return Ok(mount);
         }
         let slot = Some(self.budget.take()?);
-        let mount = Arc::new(Mount::new(fd, line.id, place, self.abilities, slot)?);
+        let stays = fstab::holds(&line.place);
+        let mount = Arc::new(Mount::new(fd, line.id, place, stays, self.abilities, slot)?);
         mount.used.store(self.now(), Ordering::Relaxed);
         self.known.lock().insert(mount.key, Arc::clone(&mount));
         Ok(mount)

@@ -156,6 +156,31 @@ fn a_file_system_whose_files_are_remembered_can_be_unmounted() {
     eventually("it is unmounted", LONG, || n2.try_run("umount /data/m").status.success());
 }
 
+/// That the file of the other is opened anew shows that the time is over for which files are kept on those that come and go.
+#[test]
+fn what_was_read_of_a_file_system_in_fstab_stays_remembered() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run(
+        "mkdir /srv/home /srv/stick && echo 'tmpfs /srv/home tmpfs defaults 0 0' >>/etc/fstab
+         mount /srv/home && mount -t tmpfs tmpfs /srv/stick && echo text >/srv/stick/f
+         for f in $(seq 50); do echo $f >/srv/home/$f; done",
+    );
+    n1.run("cd /mfs/n2/srv && for _ in 1 2 3; do cat home/* stick/f; done");
+    let opens = || n1.mount_figures()["mfs_client_requests_sent_total"]["Open"].as_u64();
+    let first = opens().expect("they were opened");
+    eventually("it is opened anew", LONG, || {
+        n1.run("cat /mfs/n2/srv/stick/f");
+        opens() > Some(first)
+    });
+    let before = opens();
+    assert_eq!(n1.run("cat /mfs/n2/srv/home/* | wc -l"), "50");
+    assert_eq!(opens(), before);
+    n2.refused("umount /srv/home");
+    n2.kill_daemon();
+    eventually("without mfsd it is, too", LONG, || n2.try_run("umount /srv/home").status.success());
+}
+
 /// As libraries are, which every process of every node has mapped.
 #[test]
 fn what_processes_of_its_home_read_too_is_kept_by_all_who_map_it() {

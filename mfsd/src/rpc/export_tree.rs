@@ -205,12 +205,12 @@ impl Tree for ExportTree {
 
     fn guard(&self, open: &OpenFile) -> Option<(Guard, LocalUse)> {
         let (lease, used) = self.export.lease_for_reading(open)?;
-        Some((Guard::new(lease, self.export.is_mounted_below(open.file())), used))
+        Some((Guard::new(lease, self.export.may_be_unmounted(open.file())), used))
     }
 
     fn guard_alone(&self, open: &OpenFile) -> Option<Guard> {
         let lease = self.export.lease_for_writing(open)?;
-        Some(Guard::new(lease, self.export.is_mounted_below(open.file())))
+        Some(Guard::new(lease, self.export.may_be_unmounted(open.file())))
     }
 
     fn on_writers(&self, longest: Duration, wake: OnWriters) {

@@ -14,7 +14,7 @@ use mfs::types::{
 
 /// Keeps local processes from writing a file until it is dropped, which does not block.
 pub(crate) struct Guard {
-    /// Its file lies on a file system that is mounted below the tree, and cannot be unmounted meanwhile.
+    /// Its file lies on a file system that somebody may want to unmount, which he cannot meanwhile.
     pub(crate) keeps_mount: bool,
     _kept: Box<dyn Send>,
 }

@@ -25,7 +25,7 @@ const SOME: usize = 64;
 /// reads one again and again that has more files than there is room for would else never find one guarded.
 const LEAST_KEPT: Duration = Duration::from_secs(60);
 
-/// How long a file system below the tree is kept from being unmounted by files of it that nobody has open.
+/// How long a file system that comes and goes is kept from being unmounted by files of it that nobody has open.
 const MOUNT_KEPT: Duration = Duration::from_secs(10);
 
 /// For whom there are guards.
