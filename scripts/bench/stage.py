@@ -57,6 +57,8 @@ class Lab:
     def __init__(self, programs, store, name, *options, nodes=2):
         self.programs, self.store, self.name = programs, store, f"bench-{os.getpid()}-{name}"
         self.run("up", "--nodes", str(nodes), "--with-pid", str(os.getpid()), *options)
+        # As a server's disks are. Of one that may be unmounted at any time mfs remembers contents for ten seconds only.
+        self.on("n1", "sh", "-c", "echo 'none /data none noauto,x-mfs.hold 0 0' >>/etc/fstab")
 
     def command(self, verb, *words):
         return [f"{self.programs}/mfs", "lab", "--state", str(self.store), verb, "--name", self.name, *words]
