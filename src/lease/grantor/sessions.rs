@@ -97,8 +97,14 @@ impl SessionState {
         asked.fold(wanted, |left, (_, leases)| left - *leases)
     }
 
+    /// A recall may name a file several times, and waits for it once.
     fn ask(&mut self, now: Duration, recall: RecallId, (ino, leases): Touch) {
-        self.recalled.entry(ino).or_default().push((recall, leases));
+        let asked = self.recalled.entry(ino).or_default();
+        if let Some((_, before)) = asked.iter_mut().find(|(id, _)| *id == recall) {
+            *before |= leases;
+            return;
+        }
+        asked.push((recall, leases));
         self.asked.entry(recall).or_insert((now, 0)).1 += 1;
     }
 

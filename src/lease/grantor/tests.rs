@@ -282,3 +282,18 @@ fn who_has_closed_a_file_keeps_nothing_of_it_back() {
     grantor.step(at(1), Event::Done(7));
     assert!(grantor.is_idle(), "{grantor:?}");
 }
+
+/// As when a mount gives back two things of a directory at one moment, or local changes of two kinds are noticed together.
+#[test]
+fn who_returns_a_file_that_a_recall_names_twice_is_not_cut_off() {
+    let twice = vec![(ino(1), A), (ino(1), D)];
+    for event in [Event::Returned(session(1), 0, twice.clone()), Event::Noticed(twice.clone())] {
+        let mut grantor = grantor(None);
+        assert!(grant(&mut grantor, 0, 1, (ino(1), A | D)));
+        assert_eq!(grantor.step(at(1), event), [Action::Recall(session(1), 1, twice.clone())]);
+        grantor.step(at(1), Event::Returned(session(1), 1, twice.clone()));
+        assert!(grantor.is_idle(), "{grantor:?}");
+        grantor.step(at(7), Event::Heard(session(1)));
+        assert_eq!(grantor.step(at(7), Event::Tick), []);
+    }
+}
