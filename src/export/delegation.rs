@@ -131,7 +131,7 @@ impl Export {
         let mut files: Vec<_> = shared.table.lock().files.iter().map(aged).collect();
         files.retain(|(file, ino, age)| {
             (*age >= UNUSED && !interest.in_file(*ino))
-                || (*age >= MOUNT_KEPT && self.is_mounted_below(file))
+                || (*age >= MOUNT_KEPT && self.may_be_unmounted(file))
                 || (*age >= LEAST_KEPT && is_full)
         });
         shared.end(|_| files.into_iter().map(|(file, ..)| file).collect());

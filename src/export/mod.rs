@@ -292,13 +292,6 @@ impl Export {
         matches!(self.tree.seal.unseal(file), Ok(FileRef::Handle(..) | FileRef::Barred(_)))
     }
 
-    /// Whether a file lies on a file system that is mounted below the tree, which can be unmounted while
-    /// nothing of it is open. Where that is not known, it does.
-    pub fn is_mounted_below(&self, file: &FileId) -> bool {
-        let root = self.tree.mounts.root().key;
-        !matches!(self.tree.seal.unseal(file), Ok(FileRef::Handle(key, _)) if key == root)
-    }
-
     /// Whether a file must not be kept open for long, since somebody may want to unmount its file system: that is mounted
     /// below the tree, and /etc/fstab does not say that it stays. Where that is not known, it must not.
     pub fn may_be_unmounted(&self, file: &FileId) -> bool {

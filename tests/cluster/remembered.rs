@@ -163,7 +163,8 @@ fn what_was_read_of_a_file_system_in_fstab_stays_remembered() {
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.run(
         "mkdir /srv/home /srv/stick && echo 'tmpfs /srv/home tmpfs defaults 0 0' >>/etc/fstab
-         mount /srv/home && mount -t tmpfs tmpfs /srv/stick && echo text >/srv/stick/f
+         echo 'tmpfs /srv/stick tmpfs x-mfs.nohold 0 0' >>/etc/fstab
+         mount /srv/home && mount /srv/stick && echo text >/srv/stick/f
          for f in $(seq 50); do echo $f >/srv/home/$f; done",
     );
     n1.run("cd /mfs/n2/srv && for _ in 1 2 3; do cat home/* stick/f; done");
