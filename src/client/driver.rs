@@ -293,7 +293,7 @@ impl Driver {
                 None => {}
             }
         } else if !wanted {
-            if self.last_use + IDLE <= now && self.leases.was_used() {
+            if self.last_use + IDLE <= now && self.leases.is_wanted() {
                 self.last_use = now;
             }
             let idle_at = self.last_use + IDLE;

@@ -35,8 +35,9 @@ pub trait LeaseKeeper: Send + Sync {
     /// Whether anything is held, so that the term is worth renewing.
     fn is_holding(&self, node: NodeId) -> bool;
 
-    /// Whether anything remembered was used since this was asked last: then the connection is not idle.
-    fn was_used(&self, node: NodeId) -> bool;
+    /// Whether what is remembered is worth keeping, as when it was used since this was asked last: then the connection is not
+    /// idle.
+    fn is_wanted(&self, node: NodeId) -> bool;
 }
 
 /// The leases of a session.
@@ -225,8 +226,8 @@ impl NodeLeases {
     }
 
     /// Whether what is held was used since this was asked last.
-    pub(super) fn was_used(&self) -> bool {
-        self.active().is_some_and(|keeper| keeper.0.was_used(self.node))
+    pub(super) fn is_wanted(&self) -> bool {
+        self.active().is_some_and(|keeper| keeper.0.is_wanted(self.node))
     }
 
     fn active(&self) -> Option<&Keeper> {

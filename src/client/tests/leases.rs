@@ -54,7 +54,7 @@ impl LeaseKeeper for Memory {
         self.holder.lock().is_holding()
     }
 
-    fn was_used(&self, _: NodeId) -> bool {
+    fn is_wanted(&self, _: NodeId) -> bool {
         false
     }
 }

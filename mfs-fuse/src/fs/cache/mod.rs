@@ -12,6 +12,7 @@ mod answers;
 mod change;
 mod contents;
 mod followed;
+mod idle;
 mod lent;
 mod memory;
 mod names;
@@ -330,8 +331,8 @@ impl LeaseKeeper for Cache {
         self.node(node).is_holding() || self.pages.is_holding(node)
     }
 
-    fn was_used(&self, node: NodeId) -> bool {
-        self.node(node).used.swap(false, Relaxed)
+    fn is_wanted(&self, node: NodeId) -> bool {
+        self.node(node).is_wanted(since_boot())
     }
 }
 

@@ -72,6 +72,8 @@ pub(super) struct Inner {
     off: bool,
     /// The directories in which changes of names may be kept back, and when that was granted or used last.
     pub(super) kept_names: HashMap<InodeNo, (FileId, Duration)>,
+    /// Since when nothing of all this was used, as far as that was looked at.
+    pub(super) unused_since: Option<Duration>,
     /// How often names were looked up in vain here, by directory.
     pub(super) missed: HashMap<InodeNo, Missed>,
     pub(super) walk: Walk,
