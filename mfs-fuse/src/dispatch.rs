@@ -249,12 +249,8 @@ impl fuser::Filesystem for Port {
     ) {
         let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
         let (access, asked) = open_flags(flags);
-        let flags = asked | self.always;
-        self.answer_in(parent, "create", self.open_reply(reply), move |fs| async move {
-            let (request, name) = (Request::of(asker).with_umask(umask), name?);
-            let mode = permissions(mode);
-            fs.when_settled(|| fs.create(&request, parent, name.clone(), mode, access, flags)).await
-        });
+        let (mode, how) = (permissions(mode), (access, asked | self.always));
+        self.create_file((asker, umask), (parent, name), mode, how, self.open_reply(reply));
     }
 
     fn read(

@@ -16,7 +16,7 @@ use crate::contain;
 use crate::fs::handle_map::{Fh, Leaving};
 use crate::fs::process::Asker;
 use crate::fs::turns::Turns;
-use crate::fs::{AttributedPage, MountedFs, Opened, Page, Request, WriteWay};
+use crate::fs::{AttributedPage, Believed, MountedFs, Opened, Page, Request, WriteWay};
 use crate::passthrough::{OpenReply, Passthrough};
 use crate::reply::{self, AttrReply, Reply};
 
@@ -195,6 +195,9 @@ impl Port {
         (ino, fh): (InodeNo, Fh),
         reply: impl Reply<()>,
     ) {
+        if eager::at_once(|| self.fs.release_unmade(fh)) {
+            return Self::answer_known(name, reply, Ok(()));
+        }
         let is_left = |leaving: &Leaving| leaving.end() && !self.fs.release_at_once(leaving);
         let Some(leaving) = self.fs.let_go(fh).filter(is_left) else {
             return Self::answer_known(name, reply, Ok(()));
@@ -238,6 +241,27 @@ impl Port {
         }
         self.answer_in(ino, "setlk", reply, move |fs| async move {
             fs.set_lock(asker, fh, owner, kind?, range, waits).await
+        });
+    }
+
+    /// Makes a file and opens it, and lets its home do that later if it may.
+    pub(crate) fn create_file(
+        &self,
+        (asker, umask): (Asker, u32),
+        (parent, name): (InodeNo, Result<FileName, Errno>),
+        mode: u16,
+        (access, flags): (Access, OpenFlags),
+        reply: impl Reply<((Attr, Believed), Opened)>,
+    ) {
+        let later =
+            |name| self.fs.create_later((asker, umask), (parent, name), mode, (access, flags));
+        if let Some((attr, opened, work)) = name.as_ref().ok().and_then(later) {
+            Self::answer_known("create", reply, Ok(((attr, Believed::NOTHING), opened)));
+            return self.begin(work);
+        }
+        self.answer_in(parent, "create", reply, move |fs| async move {
+            let (request, name) = (Request::of(asker).with_umask(umask), name?);
+            fs.when_settled(|| fs.create(&request, parent, name.clone(), mode, access, flags)).await
         });
     }
 

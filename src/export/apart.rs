@@ -143,7 +143,7 @@ fn make(directory: impl AsFd, path: &Path, by: &str) -> Result<(OwnedFd, OsStrin
 }
 
 /// `NAME.mfs-conflict-NODE-NUMBER`, with as much of the name as there is room for.
-fn name_of_copy(original: &OsStr, by: &str, number: u32) -> OsString {
+pub fn name_of_copy(original: &OsStr, by: &str, number: u32) -> OsString {
     let suffix = format!(".mfs-conflict-{by}-{number}");
     let original = original.as_bytes();
     let kept = original.len().min(NAME_MAX.saturating_sub(suffix.len()));

@@ -217,7 +217,8 @@ impl Export {
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
         let (file, entry) = past_leases(|| self.create(caller, create, opens.tenant()))?;
-        let opened = Opened { entry, proof: file.proof(), data: Bytes::new(), closed: false };
+        let opened =
+            Opened { entry, proof: file.proof(), data: Bytes::new(), closed: false, filled: false };
         opens.keep(create.open, file)?;
         Ok(opened)
     }

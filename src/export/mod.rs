@@ -69,6 +69,7 @@ mod xattr;
 
 pub use abilities::Abilities;
 pub use anchor::Anchor;
+pub use apart::name_of_copy;
 pub use delegation::{Delegation, OnDelegations};
 pub use execute::{OpenMap, Opens};
 pub use fd_budget::{FdBudget, FdSlot};

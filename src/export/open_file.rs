@@ -202,7 +202,13 @@ impl OpenFile {
     /// Those of looking at it.
     pub fn opened(&self) -> Result<op::Opened, Errno> {
         let entry = op::Entry { file: self.0.file.clone(), attr: self.whole_attr()? };
-        Ok(op::Opened { entry, proof: self.proof(), data: Bytes::new(), closed: false })
+        Ok(op::Opened {
+            entry,
+            proof: self.proof(),
+            data: Bytes::new(),
+            closed: false,
+            filled: false,
+        })
     }
 
     /// What opens it again after a restart.

@@ -48,6 +48,7 @@ fn a_file_is_made_written_listed_and_read() {
         mode: 0o640,
         access: Access::ReadWrite,
         flags: OpenFlags::empty(),
+        contents: None,
     };
     let made = export.call(&caller, create, opens).unwrap().entry;
     let write = Write::new(OpenId::FIRST, 0, (&b"hello"[..]).into());
@@ -98,8 +99,15 @@ fn what_was_kept_back_is_written_in_order_and_has_the_time_of_its_writing() {
     let Lab { dir, export, opens } = &lab();
     let (caller, parent) = (Caller::root(), export.root().unwrap().file);
     let (flags, open) = (OpenFlags::empty(), OpenId::FIRST);
-    let create =
-        Create { parent, name: name("a"), open, mode: 0o600, access: Access::Write, flags };
+    let create = Create {
+        parent,
+        name: name("a"),
+        open,
+        mode: 0o600,
+        access: Access::Write,
+        flags,
+        contents: None,
+    };
     export.call(&caller, create, opens).unwrap();
     let piece = |offset, data: &'static [u8]| Piece { offset, data: data.into() };
     let write = Write {
@@ -129,7 +137,8 @@ fn who_else_has_a_file_open_is_told_by_the_counts_of_the_kernel() {
     let parent = export.root().unwrap().file;
     let (flags, open) = (OpenFlags::empty(), OpenId::FIRST);
     let access = Access::ReadWrite;
-    let create = Create { parent, name: name("a"), open, mode: 0o600, access, flags };
+    let create =
+        Create { parent, name: name("a"), open, mode: 0o600, access, flags, contents: None };
     let file = export.call(&caller, create, opens).unwrap().entry.file;
     let beside = |writes: bool| {
         std::fs::File::options().read(true).write(writes).open(dir.path().join("a")).unwrap()
@@ -309,7 +318,8 @@ fn what_was_looked_up_to_be_kept_can_be_opened_when_it_is_gone() {
 /// Makes a file, open as `OpenId::FIRST`, as this caller.
 fn made_by(lab: &Lab, caller: &Caller, parent: FileId, file: &str) -> OpenFile {
     let (access, flags, open) = (Access::ReadWrite, OpenFlags::empty(), OpenId::FIRST);
-    let create = Create { parent, name: name(file), open, mode: 0o644, access, flags };
+    let create =
+        Create { parent, name: name(file), open, mode: 0o644, access, flags, contents: None };
     lab.export.call(caller, create, &lab.opens).unwrap();
     lab.opens.find(open).unwrap()
 }

@@ -1,8 +1,11 @@
 //! What is read and written of files, as messages carry it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
-use super::{DataVersion, Errno, FileId, OpenId};
+use super::op::Write;
+use super::{DataVersion, Errno, FileId, OpenId, SetAttr};
 
 /// Bytes of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +24,19 @@ pub struct Piece {
     pub offset: u64,
     /// The bytes.
     pub data: Bytes,
+}
+
+/// What a program has done to a new file before its home was asked to make it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Contents {
+    /// Its first bytes; [`MAX_OPENED`](super::op::MAX_OPENED) at most.
+    pub data: Bytes,
+    /// How long ago the last of them were written.
+    pub delay: Duration,
+    /// What is set of it after that, but for its size.
+    pub set: SetAttr,
+    /// That is all: it is closed again.
+    pub closes: bool,
 }
 
 /// What a write did.
@@ -45,6 +61,18 @@ pub enum Directory {
     Open(OpenId),
     /// One that is opened for this listing alone, as the caller.
     File(FileId),
+}
+
+// === impl Contents ===
+
+impl Contents {
+    /// The write that puts them into an open file, from this byte on; `None` if there is nothing to be done.
+    pub fn write(&self, open: OpenId, from: usize) -> Option<Write> {
+        let data = self.data.slice(from.min(self.data.len())..);
+        let set = (self.set != SetAttr::default()).then(|| Box::new(self.set.clone()));
+        let is_any = !data.is_empty() || set.is_some();
+        is_any.then(|| Write { delay: self.delay, set, ..Write::new(open, from as u64, data) })
+    }
 }
 
 // === impl Directory ===

@@ -119,6 +119,8 @@ bitflags! {
         const WRITE_BEHIND = 1 << 9;
         /// The directory that was made is empty: a lease on its contents.
         const EMPTY = 1 << 10;
+        /// `WRITE_BEHIND` on the directory in which a file was made, to make more.
+        const NAMES_BEHIND = 1 << 11;
         /// What tells of a file's contents: nobody else holds any of it while somebody keeps back what he writes.
         const CONTENTS = Self::DATA.bits() | Self::ATTRIBUTES.bits() | Self::HANDLE.bits();
         /// And of a directory's.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use super::data::{Directory, Piece, ReadData, Written};
+pub use super::data::{Contents, Directory, Piece, ReadData, Written};
 pub use super::lock::{HeldLock, LockFamily, LockHolder, LockKind, LockRange, TakenLock, Taking};
 use super::{
     Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, InodeNo,
@@ -28,7 +28,8 @@ pub const MAX_IO: u32 = (1 << 20) + (4 << 10);
 /// Most pieces of one write beside the first.
 pub const MAX_PIECES: usize = 1_024;
 
-/// Longest file whose contents go with the answer to its opening, bytes: what takes no longer to send than to ask for.
+/// Most bytes of a file that go with its creation, or with the answer to its opening: what takes no longer to send than to ask
+/// for.
 pub const MAX_OPENED: u32 = 64 << 10;
 
 /// An operation whose success is an `Output`.
@@ -58,8 +59,10 @@ pub struct Opened {
     pub proof: Option<OpenProof>,
     /// All that is in it, if that is little, it was opened to be read, and the client may remember it; else nothing.
     pub data: Bytes,
-    /// It is closed again, as was asked for ([`OpenFlags::BRIEF`](crate::types::OpenFlags::BRIEF)).
+    /// It is closed again, as was asked for ([`OpenFlags::BRIEF`](crate::types::OpenFlags::BRIEF), [`Contents::closes`]).
     pub closed: bool,
+    /// The [`Contents`] that came with its creation are in it.
+    pub filled: bool,
 }
 
 /// One entry of a directory listing.
@@ -314,6 +317,8 @@ operations! {
         access: Access,
         /// The rest of the flags.
         flags: OpenFlags,
+        /// What is to be in it, if it is new. That is seen to by a server, if its leases allow it, and by no export.
+        contents: Option<Box<Contents>>,
     } -> Opened(Opened);
 
     /// Reads. Class: none. May be repeated.

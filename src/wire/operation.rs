@@ -10,12 +10,22 @@ use super::error::{Malformed, Problem, Undecodable};
 use super::outcome::{MAX_XATTR, decode_target};
 use super::{field, value};
 use crate::types::op::{self, LockHolder, Operation};
-use crate::types::{FileId, FileKind, FileName, LockOwner, OpenId, SetAttr};
+use crate::types::{FileId, FileKind, FileName, LockOwner, OpenFlags, OpenId, SetAttr};
 
 /// Most files that a change of names says its client knows of.
 const MAX_KNOWN: usize = 2;
 
 // === Encoding ===
+
+fn encode_delay(delay: Duration) -> u32 {
+    u32::try_from(delay.as_micros()).unwrap_or(u32::MAX)
+}
+
+fn encode_contents(contents: op::Contents) -> v1::Contents {
+    let op::Contents { data, delay, set, closes } = contents;
+    let set = (set != SetAttr::default()).then(|| set.into());
+    v1::Contents { data, delay_us: encode_delay(delay), set, closes }
+}
 
 fn raw_file(file: &FileId) -> bytes::Bytes {
     file.as_bytes().clone()
@@ -104,6 +114,7 @@ impl From<Operation> for Body {
                 mode: u32::from(o.mode),
                 access: value::encode_access(o.access),
                 flags: o.flags.bits(),
+                contents: o.contents.map(|contents| encode_contents(*contents)),
             }),
             Operation::Read(o) => {
                 let (open, pages) = (o.open.get(), o.pages);
@@ -113,8 +124,7 @@ impl From<Operation> for Body {
                 let (open, pages, known) = (o.open.get(), o.pages, o.known.map(Into::into));
                 let (offset, data) = (o.offset, o.data);
                 let more = o.more.into_iter().map(|p| v1::Piece { offset: p.offset, data: p.data });
-                let (more, delay_us) =
-                    (more.collect(), u32::try_from(o.delay.as_micros()).unwrap_or(u32::MAX));
+                let (more, delay_us) = (more.collect(), encode_delay(o.delay));
                 Self::Write(v1::Write {
                     open,
                     offset,
@@ -288,15 +298,7 @@ impl TryFrom<Body> for Operation {
                 proof: field::proof("open.proof", &o.proof)?,
             }
             .into(),
-            Body::Create(o) => op::Create {
-                parent: field::file("create.parent", &o.parent)?,
-                name: field::name("create.name", o.name)?,
-                open: field::open("create.open", o.open)?,
-                mode: field::mode("create.mode", o.mode)?,
-                access: value::decode_access("create.access", o.access)?,
-                flags: field::flags("create.flags", o.flags)?,
-            }
-            .into(),
+            Body::Create(o) => decode_create(o)?.into(),
             Body::StatFsOf(o) => {
                 op::StatFsOf { file: field::file("stat_fs_of.file", &o.file)? }.into()
             }
@@ -341,6 +343,27 @@ impl TryFrom<Body> for Operation {
             | Body::SetLock(_) => decode_on_open(body)?,
         })
     }
+}
+
+fn decode_create(o: v1::Create) -> Result<op::Create, Malformed> {
+    let create = op::Create {
+        parent: field::file("create.parent", &o.parent)?,
+        name: field::name("create.name", o.name)?,
+        open: field::open("create.open", o.open)?,
+        mode: field::mode("create.mode", o.mode)?,
+        access: value::decode_access("create.access", o.access)?,
+        flags: field::flags("create.flags", o.flags)?,
+        contents: None,
+    };
+    let Some(v1::Contents { data, delay_us, set, closes }) = o.contents else { return Ok(create) };
+    field::length_at_most("create.contents.data", data.len(), super::MAX_OPENED as usize)?;
+    let set: SetAttr = set.map(TryInto::try_into).transpose()?.unwrap_or_default();
+    let is_new = create.flags.contains(OpenFlags::EXCLUSIVE) && create.access.writes();
+    if !is_new || set.size.is_some() {
+        return Err(Malformed::new("create.contents", Problem::Contradiction));
+    }
+    let delay = Duration::from_micros(delay_us.into());
+    Ok(op::Create { contents: Some(Box::new(op::Contents { data, delay, set, closes })), ..create })
 }
 
 fn decode_make_node(o: v1::MakeNode) -> Result<op::MakeNode, Malformed> {

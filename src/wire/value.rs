@@ -247,6 +247,7 @@ impl From<Opened> for v1::Opened {
             proof: encode_proof(opened.proof),
             data: opened.data,
             closed: opened.closed,
+            filled: opened.filled,
         }
     }
 }
@@ -261,6 +262,7 @@ impl TryFrom<v1::Opened> for Opened {
             proof: field::proof("opened.proof", &opened.proof)?,
             data: opened.data,
             closed: opened.closed,
+            filled: opened.filled,
         })
     }
 }

@@ -34,21 +34,7 @@ fn change(last: u32) -> String {
 
 /// `then` is done to n2 when the program has all that it needs. Whether the program ends while n2 is so.
 fn changed_meanwhile(cluster: &Cluster, last: u32, then: impl FnOnce()) -> String {
-    use std::io::{BufRead, BufReader, Read, Write};
-    let mut command = cluster.node(1).command("python3");
-    let command = command.args(["-c", &change(last)]);
-    let command = command.stdin(std::process::Stdio::piped()).stdout(std::process::Stdio::piped());
-    let mut child = command.spawn().expect("mfs lab exec starts");
-    let mut said = BufReader::new(child.stdout.take().expect("it is piped"));
-    let mut line = String::new();
-    said.read_line(&mut line).expect("a line");
-    assert_eq!(line, "begun\n");
-    then();
-    child.stdin.take().expect("it is piped").write_all(b"\n").expect("it reads");
-    line.clear();
-    said.read_to_string(&mut line).expect("text");
-    assert!(child.wait().expect("it is a child").success());
-    line
+    cluster.node(1).run_paused(&change(last), &[], then)
 }
 
 fn is_done(cluster: &Cluster, left: &str) {
@@ -64,7 +50,7 @@ fn who_removes_and_closes_does_not_wait_for_the_home() {
     let cluster = filled();
     let n2 = cluster.node(2);
     let said = changed_meanwhile(&cluster, 40, || n2.stop());
-    assert_eq!(said, "done\n");
+    assert_eq!(said, "done");
     assert_eq!(n2.root().join("data/d").read_dir().expect("it is there").count(), 40);
     n2.start();
     is_done(&cluster, "1 2 3 4 5 6 7 8 9 10");
@@ -76,7 +62,7 @@ fn what_was_answered_outlives_the_daemon_of_the_home() {
     let cluster = filled();
     let n2 = cluster.node(2);
     let said = changed_meanwhile(&cluster, 40, || n2.stop());
-    assert_eq!(said, "done\n");
+    assert_eq!(said, "done");
     n2.kill_daemon();
     n2.start();
     is_done(&cluster, "1 2 3 4 5 6 7 8 9 10");

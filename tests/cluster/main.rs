@@ -18,6 +18,7 @@ mod kills;
 mod large_writes;
 mod late_answers;
 mod later;
+mod made_later;
 mod mounting;
 mod name_space;
 mod power_cut;

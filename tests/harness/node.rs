@@ -1,6 +1,7 @@
 //! `Node`: one machine of a laboratory, from a test's side.
 
 use std::ffi::OsStr;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 
@@ -95,6 +96,30 @@ impl<'a> Node<'a> {
     /// The figures of its daemon.
     pub fn daemon_figures(&self) -> Value {
         self.figures()["daemon"]["metrics"].clone()
+    }
+
+    /// Runs a Python program that says "begun" and reads a line; `then` is done in between. What it says after that.
+    ///
+    /// # Panics
+    /// If it does not say so, or fails.
+    pub fn run_paused(&self, program: &str, arguments: &[&str], then: impl FnOnce()) -> String {
+        let mut command = self.command("python3");
+        command.args(["-c", program]).args(arguments);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("mfs lab exec starts");
+        let mut said = BufReader::new(child.stdout.take().expect("it is piped"));
+        let mut line = String::new();
+        said.read_line(&mut line).expect("a line");
+        assert_eq!(line, "begun\n");
+        then();
+        child.stdin.take().expect("it is piped").write_all(b"\n").expect("it reads");
+        line.clear();
+        said.read_to_string(&mut line).expect("text");
+        assert!(child.wait().expect("it is a child").success(), "{line}");
+        line.trim_end().to_owned()
     }
 
     /// The figures of its mount at /mfs.

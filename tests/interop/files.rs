@@ -29,6 +29,7 @@ async fn a_file_is_made_written_read_listed_and_removed() {
         mode: 0o666,
         access: v1::Access::ReadWrite as i32,
         flags: 0,
+        contents: None,
     });
     let Answer::Opened(opened) = stream.call(create, true).await else { panic!("not made") };
     let created = opened.entry.expect("an entry");

@@ -248,7 +248,8 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
             flags.set(OpenFlags::TRUNCATE, *truncate);
             let (parent, name) = parent(at)?;
             let open = open_id(*slot as u64);
-            let create = Create { parent, name, open, mode: *mode, access: *access, flags };
+            let create =
+                Create { parent, name, open, mode: *mode, access: *access, flags, contents: None };
             lab.call(caller, create).map(|opened| entry(opened.entry))
         }
         Op::Read(slot, offset, size) => {

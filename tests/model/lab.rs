@@ -146,6 +146,7 @@ impl Lab {
             mode: 0o666,
             access: Access::ReadWrite,
             flags,
+            contents: None,
         };
         Ok(self.call(caller, create)?.entry)
     }

@@ -36,6 +36,7 @@ fn made_read_only(lab: &Lab) -> (Opened, Open) {
         mode: 0o444,
         access: Access::Write,
         flags: OpenFlags::EXCLUSIVE | OpenFlags::APPEND,
+        contents: None,
     };
     let opened = lab.call(&user(1001), create).unwrap();
     let again = Open {

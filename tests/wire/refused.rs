@@ -195,6 +195,18 @@ fn numbers_beyond_their_range() {
     let set = Some(v1::SetAttr { size: Some(0), ..v1::SetAttr::default() });
     let write = v1::Write { open: 1, set, ..v1::Write::default() };
     names("write.set", around(Body::Write(write), true));
+    let (exclusive, set) = (4, Some(v1::SetAttr { size: Some(0), ..v1::SetAttr::default() }));
+    for (field, flags, set, length) in [
+        ("create.contents", 0, None, 1),
+        ("create.contents", exclusive, set, 1),
+        ("create.contents.data", exclusive, None, (64 << 10) + 1),
+    ] {
+        let contents =
+            Some(v1::Contents { data: vec![0; length].into(), set, ..Default::default() });
+        let (name, access) = ("f".into(), v1::Access::Write.into());
+        let create = v1::Create { parent: id(), name, open: 1, mode: 0, access, flags, contents };
+        names(field, around(Body::Create(create), true));
+    }
     for limit in [0, 4_097] {
         let list =
             v1::ReadDir { open: 1, cookie: 0, limit, attributes: false, ..v1::ReadDir::default() };

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::types::op::{
-    CheckAccess, CopyRange, Create, DirEntry, Directory, Entry, Fallocate, Flush, GetAttr, GetLock,
-    GetXattr, HeldLock, Link, ListXattr, Listing, LockFamily, LockHolder, LockKind, LockRange,
-    Lookup, MakeDir, MakeNode, MakeSymlink, Open, Opened, Operation, Outcome, Piece, Read,
-    ReadData, ReadDir, ReadLink, Release, RemoveDir, RemoveXattr, Rename, Seek, SetAttributes,
-    SetLock, SetXattr, StatFsOf, Sync, Taking, Unlink, Write, Written,
+    CheckAccess, Contents, CopyRange, Create, DirEntry, Directory, Entry, Fallocate, Flush,
+    GetAttr, GetLock, GetXattr, HeldLock, Link, ListXattr, Listing, LockFamily, LockHolder,
+    LockKind, LockRange, Lookup, MakeDir, MakeNode, MakeSymlink, Open, Opened, Operation, Outcome,
+    Piece, Read, ReadData, ReadDir, ReadLink, Release, RemoveDir, RemoveXattr, Rename, Seek,
+    SetAttributes, SetLock, SetXattr, StatFsOf, Sync, Taking, Unlink, Write, Written,
 };
 use mfs::types::{
     Access, AccessMode, Attr, Caller, Capabilities, DataVersion, Epoch, Errno, ExportId,
@@ -286,9 +286,11 @@ fn namespace() -> impl Strategy<Value = Operation> {
                 Open { file, open, access, flags, proof }.into()
             }
         ),
-        (at(), open(), mode(), access(), open_flags()).prop_map(
-            |((parent, name), open, mode, access, flags)| {
-                Create { parent, name, open, mode, access, flags }.into()
+        (at(), open(), mode(), access(), open_flags(), option::of(contents())).prop_map(
+            |((parent, name), open, mode, access, flags, contents)| {
+                let is_new = flags.contains(OpenFlags::EXCLUSIVE) && access.writes();
+                let contents = contents.filter(|_| is_new).map(Box::new);
+                Create { parent, name, open, mode, access, flags, contents }.into()
             }
         ),
     ]
@@ -318,6 +320,13 @@ fn attributes() -> impl Strategy<Value = Operation> {
         file().prop_map(|file| ListXattr { file }.into()),
         (file(), xattr()).prop_map(|(file, name)| RemoveXattr { file, name }.into()),
     ]
+}
+
+fn contents() -> impl Strategy<Value = Contents> {
+    (data(), any::<u32>(), set_attr(), any::<bool>()).prop_map(|(data, delay, set, closes)| {
+        let delay = Duration::from_micros(delay.into());
+        Contents { data, delay, set: SetAttr { size: None, ..set }, closes }
+    })
 }
 
 fn pieces() -> impl Strategy<Value = Vec<Piece>> {
@@ -433,9 +442,9 @@ fn outcome() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         Just(Outcome::Done(())),
         entry().prop_map(Outcome::Entry),
-        (entry(), option::of(proof()), data(), any::<bool>()).prop_map(
-            |(entry, proof, data, closed)| {
-                Outcome::Opened(Opened { entry, proof, data, closed })
+        (entry(), option::of(proof()), data(), any::<(bool, bool)>()).prop_map(
+            |(entry, proof, data, (closed, filled))| {
+                Outcome::Opened(Opened { entry, proof, data, closed, filled })
             },
         ),
         attr().prop_map(Outcome::Attr),

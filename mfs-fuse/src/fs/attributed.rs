@@ -147,6 +147,16 @@ impl MountedFs {
         attr
     }
 
+    /// An entry has room for one number, which programs see (`d_ino`). Where the kernel has the file under another, it gets that
+    /// with a size that no file has: then it lists the name, takes nothing in, and forgets the number (fs/fuse/readdir.c,
+    /// `fuse_direntplus_link`).
+    fn as_shown(&self, (attr, time): Found) -> Found {
+        match self.inodes.count_as_shown(attr.ino) {
+            Some(ino) => (Attr { ino, size: u64::MAX, ..attr }, Duration::ZERO),
+            None => (attr, time),
+        }
+    }
+
     /// What stands for a file that only its name is known of; it is looked up before it is used.
     fn unknown(&self, parent: InodeNo, home: InodeNo, kind: FileKind) -> Option<Found> {
         let (Subject::File { node, .. } | Subject::NodeRoot(node)) = self.inodes.find(parent)?
@@ -211,6 +221,7 @@ impl AttributedPage {
             });
             match found {
                 Some(Ok(found)) => {
+                    let found = self.fs.as_shown(found);
                     if take(&name, offset, &found) {
                         self.fs.inodes.forget(found.0.ino, 1);
                         return;

@@ -29,12 +29,15 @@ impl MountedFs {
         ino: InodeNo,
         fh: Option<Fh>,
     ) -> Result<Attr, Errno> {
+        let is_new = self.make_file(request.asker, ino).await?;
         let subject = self.subject(ino)?;
         let (node, home, file) = match subject {
             Subject::File { node, file, home } => {
-                self.cache.later.settled((node, home)).await;
-                // What was written tells them, too, and so does the directory.
+                let has_waited = self.settle_later(request.asker, (node, home)).await?;
+                // What was made or written tells them, too, and so does the directory.
                 let is_told = self.write_kept_to_look(request.asker, (node, home)).await?
+                    || is_new
+                    || has_waited
                     || self.lists_around(request, (node, home)).await;
                 if is_told
                     && let Some(attr) = self.cache.node(node).attr_if_held(since_boot(), home)

@@ -46,6 +46,9 @@ impl MountedFs {
 
     /// [`Self::getattr`] by what is remembered, or by a look, and how long the kernel may believe it.
     pub fn attr_at_once(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
+        if let Some(unmade) = self.attr_unmade(asker, ino) {
+            return Some(unmade);
+        }
         if self.is_doubtful(asker, ino) {
             return None;
         }

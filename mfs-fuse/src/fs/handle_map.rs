@@ -1,14 +1,10 @@
 //! What the kernel holds open: `fh` and the open file or directory behind it.
 //!
-//! A directory whose names are all remembered is opened here alone, as is a file that may be; its home is told
-//! when something is wanted of the open that only the home can do (`told`).
-//!
-//! Lock order: `HandleMap::inner` is a leaf; `OpenFile::listing` is held across the one request that fills
-//! it, since a directory is read by one reader at a time.
+//! Lock order: `HandleMap::inner` is a leaf.
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use mfs::client::Answered;
 use mfs::client::session::{Held, HeldLocks};
@@ -16,22 +12,13 @@ use mfs::lease::Stamp;
 use mfs::sync::Mutex;
 use mfs::telemetry::instruments;
 use mfs::telemetry::metrics::MOUNT_OPENS;
-use mfs::types::op::{self, DirEntry, Listing};
-use mfs::types::{
-    Access, Attr, Caller, Errno, FileId, FileKind, InodeNo, LockOwner, NodeId, OpenFlags, OpenId,
-    Timestamp,
-};
+use mfs::types::op::{DirEntry, Listing};
+use mfs::types::{Attr, FileKind, InodeNo, LockOwner, NodeId};
 use tokio::sync::oneshot;
 
-use super::backing::{Backing, Origin};
-use super::cache::{Collecting, Proven};
-use super::growing::Following;
-use super::home_open::HomeOpen;
+use super::cache::Collecting;
 use super::lockers::Lockers;
-use super::pages::Kept;
-use super::process::Asker;
-use super::told::Told;
-use super::traffic::UserJob;
+pub use super::open_file::{OpenFile, OpenedHere, Opener};
 
 /// Most opens of one file that its home does not know: who wants to write it waits until all are told to it.
 const MOST_HERE: usize = 256;
@@ -50,70 +37,6 @@ pub enum Handle {
     Open(Box<OpenFile>),
     /// A synthetic directory as it was when it was opened.
     Synthetic(Vec<SyntheticEntry>),
-}
-
-/// An open file or directory of a node.
-///
-/// Reads, writes and what else the kernel may ask after the opening process is gone carry the opener's
-/// identity, kept here.
-#[derive(Debug)]
-pub struct OpenFile {
-    /// Its number in this mount.
-    pub ino: InodeNo,
-    /// Its number at its home.
-    pub home: InodeNo,
-    /// Its home.
-    pub node: NodeId,
-    /// The way it was opened; it stays that way until it is released.
-    pub backing: Backing,
-    /// What it may be used for.
-    pub access: Access,
-    /// Who opened it.
-    pub opener: Opener,
-    /// Of a directory: what was fetched and not yet given to the kernel.
-    pub listing: tokio::sync::Mutex<Listed>,
-    /// Of a file: that it was read to be kept.
-    pub kept: OnceLock<Kept>,
-    /// Of a file: that the kernel sees when it becomes longer.
-    pub following: Option<Following>,
-    /// The thread that has written through it last.
-    pub writer: AtomicU32,
-    /// What is written is on the disk when that is answered: it was opened so.
-    pub syncs: bool,
-    /// For which job it is read and written.
-    pub job: UserJob,
-    /// Whether what is written through it may be kept back.
-    pub writes_behind: bool,
-    /// The times of the file when it was read last and that could have changed the first of them: of the last access,
-    /// of data and of attributes.
-    read_at: Mutex<Option<[Timestamp; 3]>>,
-    /// Why nothing can be done through it any more.
-    lost: OnceLock<Errno>,
-}
-
-/// Who opened a file, and whether its home knows.
-#[derive(Debug)]
-pub enum Opener {
-    /// The home does.
-    AtHome(Caller, HomeOpen),
-    /// Not yet: a directory that was opened because all of its names are remembered, or a file because its home
-    /// lets this mount open it.
-    Here(Box<OpenedHere>),
-}
-
-/// A file or directory that is open here alone, for now.
-#[derive(Debug)]
-pub struct OpenedHere {
-    /// Its id at its home.
-    pub file: FileId,
-    /// Who opened it.
-    pub asker: Asker,
-    /// Its attributes at that time, if they were known.
-    pub attr: Option<Attr>,
-    /// Of a file: that its opener was let open it before.
-    proven: Option<Proven>,
-    caller: OnceLock<Caller>,
-    told: Told,
 }
 
 /// How far a directory is read.
@@ -169,11 +92,11 @@ pub struct SyntheticEntry {
 #[derive(Debug, Default)]
 pub struct HandleMap {
     inner: Mutex<Inner>,
+    last: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    last: u64,
     handles: HashMap<Fh, (Arc<Handle>, instruments::Held)>,
     /// The opens of a file, so that an unlinked one can still be asked for its attributes.
     by_ino: HashMap<InodeNo, Vec<Fh>>,
@@ -200,9 +123,19 @@ pub struct Leaving {
 impl HandleMap {
     /// Takes in an open and numbers it.
     pub fn insert(&self, handle: Handle) -> Fh {
+        let fh = self.reserve();
+        self.insert_as(fh, handle);
+        fh
+    }
+
+    /// The number of an open that is taken in later.
+    pub fn reserve(&self) -> Fh {
+        Fh(self.last.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    /// Takes in an open under such a number.
+    pub fn insert_as(&self, fh: Fh, handle: Handle) {
         let mut inner = self.inner.lock();
-        inner.last += 1;
-        let fh = Fh(inner.last);
         if let Handle::Open(open) = &handle {
             inner.by_ino.entry(open.ino).or_default().push(fh);
             if matches!(open.opener, Opener::Here(_)) {
@@ -211,7 +144,6 @@ impl HandleMap {
             }
         }
         inner.handles.insert(fh, (Arc::new(handle), MOUNT_OPENS.hold()));
-        fh
     }
 
     /// The open with this number.
@@ -401,179 +333,6 @@ impl Drop for Leaving {
             if *count == 0 {
                 inner.leaving.remove(&open.ino);
             }
-        }
-    }
-}
-
-// === impl OpenedHere ===
-
-impl OpenedHere {
-    /// Opened just now.
-    pub fn new(file: FileId, asker: Asker, attr: Option<Attr>) -> Self {
-        let (caller, told) = (OnceLock::new(), Told::default());
-        Self { file, asker, attr, proven: None, caller, told }
-    }
-
-    /// The same for this caller, who need not be asked for.
-    #[must_use]
-    pub fn by(self, caller: Caller) -> Self {
-        Self { caller: OnceLock::from(caller), ..self }
-    }
-
-    /// The same for one who was let open it before.
-    #[must_use]
-    pub fn with_proof(self, caller: Caller, proven: Proven) -> Self {
-        Self { proven: Some(proven), ..self.by(caller) }
-    }
-
-    /// Whether it is a directory.
-    pub fn is_directory(&self) -> bool {
-        self.attr.as_ref().is_none_or(|attr| attr.kind == FileKind::Directory)
-    }
-
-    /// How its home is asked to open it. A file, in any case: while the lease is held that it was opened under,
-    /// and when it is lost, since then it can be shown that its opener was let open it.
-    fn telling(&self, open: OpenId) -> op::Open {
-        let plain = OpenFlags::empty();
-        let flags = if self.is_directory() { plain } else { plain | OpenFlags::LEASED };
-        let (flags, proof) = match &self.proven {
-            Some(Proven { flags: first, proof }) => (flags | *first, Some(proof.clone())),
-            None => (flags, None),
-        };
-        op::Open { file: self.file.clone(), open, access: Access::Read, flags, proof }
-    }
-}
-
-// === impl OpenFile ===
-
-impl OpenFile {
-    /// An open of the file with the number `home` at `node`, by this way; its number in this mount is `ino`.
-    pub fn new(
-        (node, home, ino): (NodeId, InodeNo, InodeNo),
-        backing: Backing,
-        access: Access,
-        opener: Opener,
-        following: Option<Following>,
-    ) -> Self {
-        let (listing, kept, job, read_at, lost) = Default::default();
-        Self {
-            ino,
-            home,
-            node,
-            backing,
-            access,
-            opener,
-            listing,
-            kept,
-            following,
-            job,
-            writer: AtomicU32::new(0),
-            syncs: false,
-            writes_behind: false,
-            read_at,
-            lost,
-        }
-    }
-
-    /// Whether a reading of the file, which is due to change its time of access, may have: it has not if it did not
-    /// the last time. Not all file systems keep that time (`noatime`, mount(8)).
-    pub fn may_change_access(&self, attr: &Attr) -> bool {
-        let times = [attr.atime, attr.mtime, attr.ctime];
-        // Of what is used directly nobody tells when it was read.
-        matches!(self.backing, Backing::Local(_))
-            || self.read_at.lock().replace(times) != Some(times)
-    }
-
-    /// Whether its home knows of the open.
-    pub fn is_at_home(&self) -> bool {
-        match &self.opener {
-            Opener::AtHome(..) => true,
-            Opener::Here(here) => here.told.number().is_some(),
-        }
-    }
-
-    /// By which number its home knows it, if it does.
-    pub fn number(&self) -> Option<OpenId> {
-        match &self.opener {
-            Opener::AtHome(_, home) => Some(home.number()),
-            Opener::Here(here) => here.told.number(),
-        }
-    }
-
-    /// From now on all that is done through it fails with this.
-    pub fn lose(&self, errno: Errno) {
-        let _ = self.lost.set(errno); // the first reason stands
-    }
-
-    /// Whether it can be used still.
-    ///
-    /// # Errors
-    /// Why not.
-    pub fn check(&self) -> Result<(), Errno> {
-        self.lost.get().map_or(Ok(()), |errno| Err(*errno))
-    }
-
-    /// Makes sure that its home knows of the open, and says by which number.
-    ///
-    /// # Errors
-    /// That of [`Self::check`]; those of opening; ENOENT for a directory that was removed, as reading it says on one machine.
-    pub async fn bring_home(&self, asker: Asker) -> Result<OpenId, Errno> {
-        self.check()?;
-        let here = match &self.opener {
-            Opener::AtHome(_, home) => return Ok(home.number()),
-            Opener::Here(here) => here,
-        };
-        let telling = here.told.tell(async || {
-            let number = self.backing.new_open();
-            self.backing.call(&self.origin(asker), here.telling(number)).await?;
-            Ok(number)
-        });
-        match telling.await {
-            Err(Errno::Stale) if here.is_directory() => Err(Errno::NoEnt),
-            told => told,
-        }
-    }
-
-    /// What its home is to close, now that it was released. Waits if it is just being told.
-    pub async fn left_at_home(&self) -> Vec<OpenId> {
-        match &self.opener {
-            Opener::AtHome(_, home) => home.left().await,
-            Opener::Here(here) => here.told.known().await.into_iter().collect(),
-        }
-    }
-
-    /// As [`Self::bring_home`], to lock the file: others do not use that open.
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn bring_home_alone(&self, asker: Asker) -> Result<OpenId, Errno> {
-        match &self.opener {
-            Opener::AtHome(_, home) => {
-                self.check()?;
-                home.alone(self, asker).await
-            }
-            Opener::Here(_) => self.bring_home(asker).await,
-        }
-    }
-
-    /// What its home has open for it, if that was opened there.
-    pub const fn home_open(&self) -> Option<&HomeOpen> {
-        match &self.opener {
-            Opener::AtHome(_, home) => Some(home),
-            Opener::Here(_) => None,
-        }
-    }
-
-    /// The opener's identity, and the signals of who waits now.
-    pub fn origin(&self, asker: Asker) -> Origin<'_> {
-        Origin::of(asker, self.caller())
-    }
-
-    /// Who opened it.
-    pub fn caller(&self) -> &Caller {
-        match &self.opener {
-            Opener::AtHome(caller, _) => caller,
-            Opener::Here(here) => here.caller.get_or_init(|| here.asker.caller()),
         }
     }
 }

@@ -5,19 +5,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mfs::client::Answered;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Call};
 use mfs::types::{
-    Access, Attr, Caller, Errno, FallocateMode, FileKind, FileName, InodeNo, Leases, LockOwner,
-    OpenFlags, OpenId, SeekWhence,
+    Access, Attr, Caller, Errno, FallocateMode, FileKind, InodeNo, Leases, LockOwner, OpenFlags,
+    SeekWhence,
 };
 
 use super::backing::{Backing, Origin};
 use super::handle_map::{Fh, Handle, Leaving, OpenFile, Opener};
 use super::home_open::HomeOpen;
-use super::inode_map::Subject;
-use super::known::Believed;
 use super::process::Asker;
 use super::stretches::READ_AHEAD;
 use super::write_back::is_away;
@@ -130,57 +127,6 @@ impl MountedFs {
         Ok(opened)
     }
 
-    /// Makes a regular file (or finds it) and opens it.
-    pub async fn create(
-        self: &Arc<Self>,
-        request: &Request,
-        parent: InodeNo,
-        name: FileName,
-        mode: u16,
-        access: Access,
-        flags: OpenFlags,
-    ) -> Result<((Attr, Believed), Opened), Errno> {
-        let origin = request.origin();
-        let in_magic = self.subject(parent)? == Subject::Magic;
-        let place = if in_magic {
-            self.node_root(&origin, self.magic_home()?).await?
-        } else {
-            self.place(&origin, parent, Errno::Perm).await?
-        };
-        let open = place.backing.new_open();
-        let call = op::Create {
-            parent: place.file.clone(),
-            name: name.clone(),
-            open,
-            mode,
-            access,
-            flags,
-        };
-        let own = self.change_name(&place, &name);
-        let stamp = self.cache.node(place.node).stamp();
-        let (answer, open) = make_or_find(&place.backing, &origin, call).await;
-        let answer = answer.map(|opened| opened.entry);
-        self.may_write_behind(place.node, stamp, &answer.clone().map(|entry| entry.attr));
-        own.end_made(since_boot(), place.home, &name, &answer);
-        let entry = answer.result.map_err(|errno| self.gone(&place, errno))?;
-        if in_magic {
-            self.selections.made(request.asker, place.node, name.clone());
-        }
-        self.touch_root(request, &place);
-        let place =
-            Place { file: entry.file.clone(), home: entry.attr.ino, is_root: false, ..place };
-        let file = Subject::File { node: place.node, file: place.file.clone(), home: place.home };
-        let is_new = self.inodes.number_of(&file).is_none();
-        let mut attr = self.admit(place.node, entry);
-        let (node, home) = (place.node, place.home);
-        if !is_new {
-            attr = self.believed_anyhow(request, (node, home), attr).await;
-        }
-        let (caller, found) = (request.caller.clone(), (attr.ino, attr.kind));
-        let opened = self.opened(caller, found, place, open, (access, flags));
-        Ok((self.trust_made((parent, &name), node, (home, is_new), attr), opened))
-    }
-
     pub(super) fn opened(
         &self,
         caller: Caller,
@@ -189,24 +135,36 @@ impl MountedFs {
         open: impl Into<HomeOpen>,
         (access, flags): (Access, OpenFlags),
     ) -> Opened {
-        let Place { node, home, backing, .. } = place;
         let open = open.into();
-        let file = match &backing {
+        let file = match &place.backing {
             Backing::Local(local) => local.find(open.number()),
             Backing::Remote(_) => None,
         };
-        let follows = kind == FileKind::Regular && access.reads() && file.is_none();
-        let following = follows.then(|| self.follow(node, home, ino));
-        let opener = Opener::AtHome(caller, open);
-        let mut open = OpenFile::new((node, home, ino), backing, access, opener, following);
-        open.writes_behind = file.is_none()
-            && matches!(open.backing, Backing::Remote(_))
-            && access.writes()
-            && !flags.intersects(OpenFlags::AT_ONCE);
-        open.syncs = flags.intersects(OpenFlags::SYNC | OpenFlags::DSYNC);
+        let carries = kind == FileKind::Regular && file.is_none();
+        let open = self.open_file(caller, (ino, carries), place, open, (access, flags));
         let keeps = self.begin_reads(&open, access, flags);
         let fh = self.handles.insert(Handle::Open(Box::new(open)));
         Opened { fh, ino, file, keeps }
+    }
+
+    /// An open that its home has made. `carries`: the mount reads and writes for it, and not the kernel.
+    pub(super) fn open_file(
+        &self,
+        caller: Caller,
+        (ino, carries): (InodeNo, bool),
+        place: Place,
+        open: HomeOpen,
+        (access, flags): (Access, OpenFlags),
+    ) -> OpenFile {
+        let Place { node, home, backing, .. } = place;
+        let following = (carries && access.reads()).then(|| self.follow(node, home, ino));
+        let opener = Opener::AtHome(caller, open);
+        let mut open = OpenFile::new((node, home, ino), backing, access, opener, following);
+        open.writes_behind = matches!(open.backing, Backing::Remote(_))
+            && access.writes()
+            && !flags.intersects(OpenFlags::AT_ONCE);
+        open.syncs = flags.intersects(OpenFlags::SYNC | OpenFlags::DSYNC);
+        open
     }
 
     /// Reads; fewer bytes than asked for only at the end. `pages`: the kernel keeps what it gets.
@@ -217,7 +175,7 @@ impl MountedFs {
         (offset, size): (u64, u32),
         pages: bool,
     ) -> Result<Bytes, Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         self.settle_backlog(asker, open).await?;
         if self.fetch_around(&handle, asker, (offset, size), pages).await
@@ -299,7 +257,7 @@ impl MountedFs {
         data: Bytes,
         way: WriteWay,
     ) -> Result<u32, Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         if way.pages {
             return self.write_back(asker, &handle, offset, &data).await;
@@ -358,7 +316,7 @@ impl MountedFs {
         fh: Fh,
         owner: LockOwner,
     ) -> Result<(), Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         if self.keeps_locks(asker, open.ino, owner).await {
             return Ok(());
@@ -406,7 +364,14 @@ impl MountedFs {
         {
             self.cache.behind.unlock_open((open.node, open.home), &handle);
         }
-        self.handles.remove(fh)
+        let leaving = self.handles.remove(fh)?;
+        if let Some(open) = leaving.as_open().filter(|open| open.writes_behind)
+            && !self.cache.pages.is_known((open.node, open.home))
+            && !self.handles.is_open(open.ino)
+        {
+            self.inodes.retire(open.ino);
+        }
+        Some(leaving)
     }
 
     /// Tells the home of a closed open. Nobody hears of an error: what could fail was reported by `flush`.
@@ -441,11 +406,11 @@ impl MountedFs {
         fh: Fh,
         data_only: bool,
     ) -> Result<(), Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         // A synthetic directory has nothing to write.
         let Some(open) = handle.as_open() else { return Ok(()) };
         let number = open.bring_home(asker).await?;
-        self.cache.later.settled((open.node, open.home)).await;
+        self.settle_later(asker, (open.node, open.home)).await?;
         if !self.write_kept_for(asker, (open.node, open.home), Some(data_only)).await? {
             self.settle_backlog(asker, open).await?;
             let sync = op::Sync { open: number, data_only };
@@ -471,7 +436,7 @@ impl MountedFs {
         offset: u64,
         length: u64,
     ) -> Result<(), Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         self.settle_backlog(asker, open).await?;
         let call = op::Fallocate { open: open.bring_home(asker).await?, mode, offset, length };
@@ -486,7 +451,7 @@ impl MountedFs {
         offset: u64,
         whence: SeekWhence,
     ) -> Result<u64, Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         self.settle_backlog(asker, open).await?;
         let seek = op::Seek { open: open.bring_home(asker).await?, offset, whence };
@@ -501,7 +466,8 @@ impl MountedFs {
         (target, target_offset): (Fh, u64),
         length: u64,
     ) -> Result<u64, Errno> {
-        let (source, target) = (self.handle(source)?, self.handle(target)?);
+        let (source, target) =
+            (self.handle(asker, source).await?, self.handle(asker, target).await?);
         let (from, to) = (file_of(&source)?, file_of(&target)?);
         if from.node != to.node || !from.backing.is_same_way(&to.backing) {
             return Err(Errno::XDev);
@@ -547,7 +513,9 @@ impl MountedFs {
         }
     }
 
-    pub(super) fn handle(&self, fh: Fh) -> Result<Arc<Handle>, Errno> {
+    /// An open, of a file that its home has.
+    pub(super) async fn handle(&self, asker: Asker, fh: Fh) -> Result<Arc<Handle>, Errno> {
+        self.make_open(asker, fh).await?;
         self.handles.find(fh).ok_or(Errno::BadF)
     }
 }
@@ -567,25 +535,4 @@ pub(super) fn attr_of(opened: op::Opened) -> Attr {
 
 fn file_of(handle: &Handle) -> Result<&OpenFile, Errno> {
     handle.as_open().ok_or(Errno::IsDir)
-}
-
-/// Makes a file, or opens the one that is there; says under which number. The kernel has found none a moment ago: who
-/// makes a new one changes no file that its home would first have to look for.
-async fn make_or_find(
-    backing: &Backing,
-    origin: &Origin<'_>,
-    create: op::Create,
-) -> (Answered<op::Opened>, OpenId) {
-    let (open, flags) = (create.open, create.flags);
-    if matches!(backing, Backing::Local(_)) || flags.contains(OpenFlags::EXCLUSIVE) {
-        return (backing.call_leased(origin, create).await, open);
-    }
-    let anew = (flags - OpenFlags::TRUNCATE) | OpenFlags::EXCLUSIVE;
-    let made = backing.call_leased(origin, op::Create { flags: anew, ..create.clone() }).await;
-    // EIO: nobody knows whether it was made, as after a restart of its home.
-    if !matches!(made.result, Err(Errno::Exist | Errno::Io)) {
-        return (made, open);
-    }
-    let open = backing.new_open();
-    (backing.call_leased(origin, op::Create { open, ..create }).await, open)
 }

@@ -11,7 +11,6 @@ use mfs::clock::since_boot;
 use mfs::telemetry::metrics::{MOUNT_CACHE_HITS, MOUNT_CACHE_MISSES};
 use mfs::types::op::Entry;
 use mfs::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo, LockOwner, NodeId, XattrName};
-use mfs::wire::features;
 
 use super::MountedFs;
 use super::attributes::unlabelled;
@@ -30,6 +29,9 @@ const NODE_NAME: Duration = Duration::from_secs(1);
 
 /// What a program may do that others may not (capabilities(7)).
 const CAPABILITY_XATTR: &[u8] = b"security.capability";
+
+/// How the names of access control lists begin (acl(5)).
+const ACL_XATTRS: &[u8] = b"system.posix_acl_";
 
 /// How long the kernel may believe the answer to a lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +94,10 @@ impl MountedFs {
             Subject::NodeRoot(_) | Subject::File { .. } => self.at_home(&subject)?,
         };
         let parent_there = Reached { home, file: &file };
-        let look = |cache: &NodeCache, now| cache.entry(now, asker.uid, parent_there, name);
+        // Attributes that are not remembered are not lent. Asked for them, the home would take back what is kept back there.
+        let before = |directory| self.attr_before((node, directory));
+        let look =
+            |cache: &NodeCache, now| cache.entry_or(now, asker.uid, (parent_there, name), before);
         let cache = self.cache.node(node);
         let found = counted(Ask::Lookup, &cache, look)?;
         if matches!(subject, Subject::NodeRoot(_)) {
@@ -234,8 +239,13 @@ impl MountedFs {
         };
         // The kernel asks before it writes, or gives it another owner.
         let is_new = || self.nodes.local(node).is_some_and(|local| local.is_new(home));
-        let is_plain = || self.cache.behind.is_plain((node, home));
+        let is_plain = || self.cache.behind.is_plain((node, home)) || self.is_unmade(ino);
         if &name.as_bytes()[..] == CAPABILITY_XATTR && (is_new() || is_plain()) {
+            return Some(Err(Errno::NoData));
+        }
+        // It asks before each change of a name by who does not own the directory.
+        let is_acl = name.as_bytes().starts_with(ACL_XATTRS);
+        if is_acl && self.attr_before((node, home)).is_some_and(|before| before.plain) {
             return Some(Err(Errno::NoData));
         }
         let look = |cache: &NodeCache, now| cache.xattr(now, asker.uid, home, name);
@@ -283,6 +293,9 @@ impl MountedFs {
     /// for reading and its attributes are remembered still, or all that was written is in the own node's file, or may go
     /// home later.
     pub fn known_flush(&self, fh: Fh, owner: LockOwner) -> bool {
+        if self.is_open_unmade(fh) {
+            return true;
+        }
         let Some(handle) = self.handles.find(fh) else { return false };
         let Some(open) = handle.as_open() else { return false };
         let is_own = matches!(open.backing, Backing::Local(_));
@@ -294,7 +307,7 @@ impl MountedFs {
             let key = (open.node, open.home);
             let is_deferred = || {
                 open.writes_behind
-                    && self.cache.node(open.node).has(features::DEFERS)
+                    && self.cache.node(open.node).is_deferring(since_boot())
                     && !self.conflicts.is_owing(fh, key)
             };
             return (is_own || is_deferred()) && !self.backlog.has(key);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mfs::client::Answered;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, DirEntry};
 use mfs::types::{Access, Errno, FileId, FileKind, InodeNo, OpenFlags};
@@ -75,7 +76,7 @@ impl MountedFs {
         fh: Fh,
         offset: u64,
     ) -> Result<Page, Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let (mut page, from) = Page::begin(ino, offset);
         let Some(from) = from else { return Ok(page) };
         match &*handle {
@@ -183,9 +184,12 @@ impl MountedFs {
     }
 
     async fn ask_to_list(&self, open: &OpenFile, asker: Asker, call: op::ReadDir) -> Stretch {
-        self.cache.later.settled((open.node, open.home)).await;
+        let settled = self.settle_later(asker, (open.node, open.home)).await;
         self.note_access(open);
         let stamp = self.cache.node(open.node).stamp();
+        if let Err(errno) = settled {
+            return (stamp, Answered::without(Err(errno)));
+        }
         (stamp, open.backing.call_leased(&open.origin(asker), call).await)
     }
 

@@ -39,7 +39,7 @@ impl MountedFs {
         kind: LockKind,
         range: LockRange,
     ) -> Result<HeldLock, Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
         self.bring_locks_home(asker, (open.node, open.home)).await?;
         let ask = op::GetLock { open: open.bring_home(asker).await?, owner, kind, range };
@@ -58,7 +58,7 @@ impl MountedFs {
     ) -> Result<(), Errno> {
         // Read while the caller still waits in its system call, before anything else can end the wait.
         let (family, taking) = asker.locks(kind);
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
         let lock = Held { owner, family, kind, range, taking };
         if family == LockFamily::Flock {

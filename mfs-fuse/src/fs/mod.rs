@@ -6,7 +6,7 @@
 //! Lock order: `InodeMap::inner`, `HandleMap::inner`, `Nodes::roots`, the locks of `cache`, the tables of
 //! `Selections`, `Misses::by_thread`, `Moves::found`, `Forgotten::files`, `Growing::open`, `Points::found`,
 //! `Bound::names`, `Conflicts::untold`, `Backlog::inner`, the tables of `Later` and `Traffic::carried` are leaves; no two of them are held together, and
-//! none across an `.await`. `WriteBehind::files` is held while `cache` is asked, and before all of its locks.
+//! none across an `.await`. `WriteBehind::files` is held while `cache` is asked, and before all of its locks; `Unmade::state` before all these.
 
 mod ahead;
 mod attributed;
@@ -16,6 +16,7 @@ mod backlog;
 mod bound;
 mod busy;
 pub mod cache;
+mod creation;
 mod direct;
 mod ebb;
 mod flights;
@@ -39,6 +40,7 @@ mod missed;
 mod moved;
 mod namespace;
 pub mod nodes;
+mod open_file;
 mod own_reads;
 pub mod pages;
 mod points;
@@ -84,6 +86,7 @@ use self::forgotten::Forgotten;
 use self::handle_map::HandleMap;
 use self::home_open::Openings;
 use self::inode_map::{InodeMap, Subject};
+use self::later::UnmadeFiles;
 use self::missed::Misses;
 use self::moved::Moves;
 use self::nodes::Nodes;
@@ -113,6 +116,7 @@ pub struct MountedFs {
     misses: Misses,
     forgotten: Forgotten,
     openings: Openings,
+    unmade: UnmadeFiles,
     flights: Flights,
     prefetches: Prefetches,
     unfinished: Unfinished,
@@ -195,6 +199,7 @@ impl MountedFs {
             misses: Misses::default(),
             forgotten: Forgotten::default(),
             openings: Openings::default(),
+            unmade: UnmadeFiles::default(),
             flights: Flights::default(),
             prefetches: Prefetches::default(),
             unfinished: Unfinished::default(),
@@ -258,9 +263,10 @@ impl MountedFs {
         ino: InodeNo,
         synthetic: Errno,
     ) -> Result<Place, Errno> {
+        self.make_file(origin.asker, ino).await?;
         match self.subject(ino)? {
             Subject::File { node, file, home } => {
-                self.cache.later.settled((node, home)).await;
+                self.settle_later(origin.asker, (node, home)).await?;
                 let file = self.current_id(origin, ino, file).await;
                 let backing = self.nodes.backing_of(node, &file)?;
                 Ok(Place { node, file, home, backing, is_root: false })

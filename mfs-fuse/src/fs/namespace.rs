@@ -6,7 +6,6 @@ use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Call, DeviceNumber, Entry};
 use mfs::types::{Attr, Errno, FileKind, FileName, InodeNo, NodeId, RenameFlags};
-use mfs::wire::features;
 
 use super::ahead::Missed;
 use super::cache::{Changing, NamedAt};
@@ -145,7 +144,7 @@ impl MountedFs {
         let cache = self.cache.node(place.node);
         let removed = cache.file_of(place.home, name);
         if let Some((_, file)) = &removed {
-            self.cache.later.settled((place.node, *file)).await;
+            self.settle_later(request.asker, (place.node, *file)).await?;
         }
         let change = self.change_name(place, name);
         let remove = remove(&change);
@@ -268,14 +267,13 @@ impl MountedFs {
             _ => self.directory(request, parent).await?,
         };
         let (directory, removed) = (place.file.clone(), name.clone());
-        let cache = self.cache.node(place.node);
         let unlink = |change: &Changing| {
             let returns = change.victim().is_some_and(|home| self.forgo_handle((place.node, home)));
             op::Unlink { parent: directory, name: removed, known: change.known(), returns }
         };
         self.remove(request, &place, &name, unlink).await?;
-        let keeps_names = cache.keeps_names(since_boot(), request.asker.uid, place.reached());
-        if cache.has(features::DEFERS) && !keeps_names {
+        let (cache, now, uid) = (self.cache.node(place.node), since_boot(), request.asker.uid);
+        if cache.defers(now, uid) && !cache.removes_later(now, uid, place.reached()) {
             // With a listing comes the lease to remove the others later. Who has it and was too fast waits for this one alone.
             self.list_ahead(request, parent, &place, Missed::add_removal).await;
         }

@@ -84,7 +84,7 @@ impl MountedFs {
         ino: InodeNo,
         fh: Fh,
     ) -> Result<(Attr, Duration), Errno> {
-        let handle = self.handle(fh)?;
+        let handle = self.handle(asker, fh).await?;
         if let Some(open) = handle.as_open() {
             let key = (open.node, open.home);
             if self.cache.pages.is_worth_asking(key) {

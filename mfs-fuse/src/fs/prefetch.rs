@@ -153,7 +153,7 @@ impl MountedFs {
     ) {
         let (cache, home, caller) = (self.cache.node(node), wanted.attr.ino, plain_caller(asker));
         let Ok(_flight) = self.flights.try_begin((node, home)) else { return };
-        self.cache.later.settled((node, home)).await;
+        let Ok(_) = self.settle_later(asker, (node, home)).await else { return };
         let (origin, stamp, file) =
             (Origin::of(asker, &caller), cache.stamp(), wanted.file.clone());
         if wanted.attr.kind == FileKind::Directory {

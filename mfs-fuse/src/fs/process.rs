@@ -182,6 +182,13 @@ impl Asker {
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| RENAMES.contains(&call))
     }
 
+    /// Whether the thread is in open(2) or its like. `false` also where it cannot be read.
+    pub fn is_in_open(self) -> bool {
+        const OPENS: [i64; 4] =
+            [libc::SYS_open, libc::SYS_creat, libc::SYS_openat, libc::SYS_openat2];
+        self.tid != 0 && self.system_call().is_some_and(|(call, _)| OPENS.contains(&call))
+    }
+
     /// Whether the thread only wants to be told attributes, by stat(2) and its like; all else that has the kernel ask
     /// for them goes on by what the kernel then knows. The threads of this process only want to be told.
     pub fn only_looks(self) -> bool {

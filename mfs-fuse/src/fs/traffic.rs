@@ -63,6 +63,11 @@ impl UserJob {
         *self.0.get_or_init(|| find(asker))
     }
 
+    /// It is known that there is none.
+    pub(super) fn set_none(&self) {
+        let _ = self.0.set(None); // it is looked for once
+    }
+
     /// Whether it was looked for, and there is none.
     pub(super) fn is_none(&self) -> bool {
         self.0.get() == Some(&None)

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_WRITES_APART;
 use mfs::types::op;
@@ -26,7 +27,7 @@ use super::process::Asker;
 use super::write_behind::unless_killed;
 
 /// How long it is waited before a node that is out of reach is asked again.
-const RETRY: Duration = Duration::from_millis(500);
+pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// Most files of which it is remembered that something is to be told of them.
 const MOST_FILES: usize = 4_096;
@@ -202,7 +203,7 @@ impl MountedFs {
         }
     }
 
-    fn is_member(&self, node: NodeId) -> bool {
+    pub(super) fn is_member(&self, node: NodeId) -> bool {
         self.nodes.view().is_none_or(|view| view.by_id(node).is_some())
     }
 
@@ -274,6 +275,7 @@ impl MountedFs {
                 Some(Ok(false)) => {}
                 Some(Err(Full)) | None => {
                     note_loss(open, offset, errno);
+                    self.cache.node(open.node).has_refused(since_boot());
                     let opens = self.handles.writers_of(open.node, open.home);
                     return self.conflicts.owe(key, opens, errno);
                 }

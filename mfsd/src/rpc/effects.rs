@@ -43,6 +43,8 @@ pub(super) struct Effects<'a> {
     pub(super) attributes: Option<Told<'a>>,
     /// It lists a directory from the beginning on.
     pub(super) lists_from_start: bool,
+    /// It makes a file: the like of it the client may do later.
+    pub(super) may_be_deferred: bool,
     /// It makes a directory, whose names are known then: there are none.
     pub(super) makes_directory: bool,
     /// The name that it gives a file which had another one.
@@ -176,7 +178,7 @@ impl<'a> Effects<'a> {
             }
             Operation::Create(op) => {
                 let past = writes_past(local, op.access);
-                let mut effects = Self::making(&op.parent);
+                let mut effects = Self { may_be_deferred: true, ..Self::making(&op.parent) };
                 let (parent, name) = (&op.parent, &op.name);
                 if past || op.flags.contains(OpenFlags::TRUNCATE) {
                     effects.victims.push(Victim { parent, name, leases: CONTENTS });
@@ -430,6 +432,7 @@ mod tests {
                 mode: 0,
                 access: Access::Write,
                 flags,
+                contents: None,
             })
         };
         let found = |flags, local| {

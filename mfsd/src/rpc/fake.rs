@@ -224,7 +224,7 @@ const ROOT_NUMBER: u64 = 2;
 /// As a real tree answers it: with something that is this file's.
 fn opened(entry: Entry) -> Opened {
     let proof = OpenProof::from_bytes(entry.file.as_bytes().clone());
-    Opened { entry, proof, data: Bytes::new(), closed: false }
+    Opened { entry, proof, data: Bytes::new(), closed: false, filled: false }
 }
 
 fn attr(file: &FakeFile) -> Attr {

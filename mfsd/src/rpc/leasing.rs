@@ -408,11 +408,11 @@ impl<T: Tree> Dispatch<T> {
                 session.has(features::DEFERS) && self.coherence.may_keep_back(ino, session.id);
             if may { Leases::WRITE_BEHIND } else { Leases::empty() }
         };
-        let is_whole = !directories.is_empty()
-            && effects.lists_whole(answer)
+        let may_defer = !directories.is_empty()
             && session.has(features::DEFERS)
+            && (effects.lists_whole(answer) || effects.may_be_deferred)
             && !effects.directories.first().is_some_and(|listed| self.is_fixed(session, *listed));
-        let behind = |ino| if is_whole { defers(ino) } else { Leases::empty() };
+        let behind = |ino| if may_defer { defers(ino) } else { Leases::empty() };
         let names = directories.iter().map(|ino| (*ino, Leases::DIRECTORY | behind(*ino)));
         let looked_at = attributes.iter().copied().chain(changed.iter().map(|attr| attr.ino));
         let place = if session.has(features::PLACES) { Leases::PLACE } else { Leases::empty() };
@@ -457,8 +457,11 @@ impl<T: Tree> Dispatch<T> {
         if let (true, Ok(Outcome::Opened(opened))) = (more.is_empty(), answer) {
             opened.data = Bytes::new(); // nobody could use it
         }
-        let behind = names.iter().fold(Leases::empty(), |all, names| all | *names);
-        let behind = behind & Leases::WRITE_BEHIND;
+        let behind = match names.iter().any(|names| names.contains(Leases::WRITE_BEHIND)) {
+            true if effects.may_be_deferred => Leases::NAMES_BEHIND,
+            true => Leases::WRITE_BEHIND,
+            false => Leases::empty(),
+        };
         Granted { leases: bits(all(names), told) | behind | more | empty, changed }
     }
 

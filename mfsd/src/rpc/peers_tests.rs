@@ -191,6 +191,7 @@ impl Mount {
             mode: 0o600,
             access: Access::ReadWrite,
             flags: OpenFlags::EXCLUSIVE | OpenFlags::APPEND,
+            contents: None,
         };
         let file = self.call(create).await.map_err(|e| ("create", e))?.entry.file;
         let result = self.fill(open, round).await;

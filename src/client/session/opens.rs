@@ -99,8 +99,11 @@ impl Opens {
             (Operation::Open(o), Outcome::Opened(opened)) if !opened.closed => {
                 self.remember(o.open, opened, caller, o.access, o.flags);
             }
-            (Operation::Create(o), Outcome::Opened(opened)) => {
+            (Operation::Create(o), Outcome::Opened(opened)) if !opened.closed => {
                 self.remember(o.open, opened, caller, o.access, o.flags);
+                if opened.filled && opened.entry.attr.size > 0 {
+                    self.note_write(o.open);
+                }
             }
             // That it was written is over by then.
             (Operation::Write(o), _) if o.sync.is_some() => self.note_sync(o.open, sent_at),

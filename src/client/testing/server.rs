@@ -62,6 +62,7 @@ fn opened(file: FileId) -> Opened {
         proof: proof(),
         data: Bytes::new(),
         closed: false,
+        filled: false,
     }
 }
 

@@ -64,7 +64,16 @@ fn every_operation() -> Vec<Operation> {
         }
         .into(),
         Open { file: parent.clone(), open, access, flags, proof: None }.into(),
-        Create { parent: parent.clone(), name: name.clone(), open, mode: 0, access, flags }.into(),
+        Create {
+            parent: parent.clone(),
+            name: name.clone(),
+            open,
+            mode: 0,
+            access,
+            flags,
+            contents: None,
+        }
+        .into(),
         Read { open, offset, size: 1, pages: false }.into(),
         Write::new(open, offset, Bytes::from_static(b"x")).into(),
         Flush { open, owner: None }.into(),
@@ -161,7 +170,16 @@ async fn workload(peers: &Peers, node: NodeId) -> Result<(), (Errno, &'static st
     let steps: Vec<Operation> = vec![
         Lookup { parent: file("root"), name: name("a"), keep: false }.into(),
         MakeDir { parent: file("root"), name: name("a"), mode: 0o755 }.into(),
-        Create { parent: file("root"), name: name("b"), open, mode: 0o644, access, flags }.into(),
+        Create {
+            parent: file("root"),
+            name: name("b"),
+            open,
+            mode: 0o644,
+            access,
+            flags,
+            contents: None,
+        }
+        .into(),
         lock(LockKind::Exclusive).into(),
         Write::new(open, 0, data.clone()).into(),
         Write::new(open, 1, data).into(),

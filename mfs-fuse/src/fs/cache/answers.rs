@@ -10,6 +10,7 @@ use mfs::lease::Stamp;
 use mfs::types::op::{Entry, Listing, Opened};
 use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, OpenFlags, XattrName};
 
+use super::deferred::KeptNames;
 use super::memory::{Memory, bare};
 use super::node::{Collecting, NodeCache, Reached};
 use super::proofs::Proven;
@@ -166,7 +167,7 @@ impl NodeCache {
                 return;
             }
             if names.contains(Leases::WRITE_BEHIND) {
-                inner.kept_names.insert(ino, (file.clone(), now));
+                inner.kept_names.insert(ino, KeptNames::new(file, now));
             }
             collected.entries.extend(bare(&listing.entries));
             if listing.end {

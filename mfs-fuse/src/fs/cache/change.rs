@@ -10,6 +10,7 @@ use mfs::lease::{Ended, OwnChange, Touch};
 use mfs::types::op::Entry;
 use mfs::types::{Attr, FileId, FileName, InodeNo, Leases, RenameFlags};
 
+use super::deferred::KeptNames;
 use super::memory::{Memory, Name};
 use super::node::{NodeCache, Reached};
 use super::{Key, WriteBehind};
@@ -49,6 +50,11 @@ impl Changing {
         let touched = victim.iter().map(|(_, ino)| (*ino, NAMED));
         let touches: Vec<_> = [(parent.home, ALL)].into_iter().chain(touched).collect();
         Self::begin(node, &touches).knowing(victim).reaching([parent])
+    }
+
+    /// Begins a change of a file that loses its name, and of nothing else.
+    pub fn begin_unnaming(node: Arc<NodeCache>, file: InodeNo) -> Self {
+        Self::begin(node, &[(file, NAMED)])
     }
 
     /// Begins the making of another name of `file`.
@@ -145,9 +151,10 @@ impl Changing {
             (entry.attr.ino, leases & Leases::ATTRIBUTES),
             (parent, leases & Leases::DIRECTORY),
             (entry.attr.ino, made),
+            self.behind(now, parent, answer),
         ];
         if made.contains(Leases::WRITE_BEHIND) {
-            let kept = (entry.file.clone(), now);
+            let kept = KeptNames::new(&entry.file, now);
             self.node.with(|inner| inner.kept_names.insert(entry.attr.ino, kept));
         }
         self.finish(now, answer, Leases::DIRECTORY, &grants, |memory, ended| {
@@ -223,6 +230,16 @@ impl Changing {
                 memory.change_name(to.0, to.1, moved);
             }
         });
+    }
+
+    /// The lease to make the next files in its directory later, if the answer grants that.
+    fn behind<T>(&self, now: Duration, parent: InodeNo, answer: &Answered<T>) -> Touch {
+        let is_granted = answer.leases.contains(Leases::NAMES_BEHIND);
+        let Some((_, file)) = self.reached.first().filter(|_| is_granted) else {
+            return (parent, Leases::empty());
+        };
+        self.node.with(|inner| inner.kept_names.insert(parent, KeptNames::to_make(file, now)));
+        (parent, Leases::WRITE_BEHIND)
     }
 
     /// Ends a change of names that was refused: they are as they were.

@@ -11,6 +11,7 @@
 mod answers;
 mod change;
 mod contents;
+mod deferred;
 mod followed;
 mod idle;
 mod lent;
@@ -39,6 +40,7 @@ use mfs::types::{InodeNo, Leases, NodeId};
 use mfs::wire::{Leased, MAX_LEASED, Recall, features};
 
 pub use self::change::Changing;
+pub use self::deferred::Deferred;
 pub use self::names::NamedAt;
 use self::node::Outstanding;
 pub use self::node::{Collecting, NodeCache, Reached};
@@ -250,11 +252,11 @@ impl LeaseKeeper for Cache {
         self.bring_home(node);
         self.growing.follow_all(node);
         let (written, pages) = (self.behind.lost(node), Arc::clone(&self.pages));
-        let later = Arc::clone(&self.later);
+        let later = self.later.of_node(Some(node));
         let returns = (session.features & features::SETTLES != 0).then(|| session.returns.clone());
         tokio::spawn(async move {
             written.await;
-            later.all_settled(Some(node)).await;
+            later.done().await;
             if let Some(returns) = returns {
                 pages.settle_before(node, &returns);
             }

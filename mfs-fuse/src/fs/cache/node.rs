@@ -13,6 +13,7 @@ use mfs::types::op::{DirEntry, Entry};
 use mfs::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo, Leases, XattrName};
 use mfs::wire::{MAX_OPENED, features};
 
+use super::deferred::KeptNames;
 use super::followed::{Followed, MOMENT};
 use super::lent::{Lent, Numbers};
 use super::memory::{Memory, Name};
@@ -29,9 +30,6 @@ use crate::fs::pages::Pages;
 /// Most own changes of which nobody knows whether they were made, before nothing is remembered any more
 /// in a session.
 const MOST_UNKNOWN: usize = 256;
-
-/// How long the lease to keep back changes of names is kept that nobody uses.
-const IDLE_NAMES: Duration = Duration::from_secs(2);
 
 /// Most directories of which it is remembered how often their names were not: one that is forgotten is listed sooner.
 const MOST_MISSED: usize = 4_096;
@@ -70,10 +68,14 @@ pub(super) struct Inner {
     unknown: Vec<OwnChange>,
     /// There were too many of those.
     off: bool,
-    /// The directories in which changes of names may be kept back, and when that was granted or used last.
-    pub(super) kept_names: HashMap<InodeNo, (FileId, Duration)>,
+    /// The directories in which changes of names may be kept back.
+    pub(super) kept_names: HashMap<InodeNo, KeptNames>,
+    /// How many of those are under way, by directory.
+    pub(super) deferred: HashMap<InodeNo, usize>,
     /// Since when nothing of all this was used, as far as that was looked at.
     pub(super) unused_since: Option<Duration>,
+    /// Until when nothing is answered before the home has done it.
+    pub(super) wary_until: Duration,
     /// How often names were looked up in vain here, by directory.
     pub(super) missed: HashMap<InodeNo, Missed>,
     pub(super) walk: Walk,
@@ -185,34 +187,6 @@ impl NodeCache {
     /// Whether the home takes a user for who he is: not root, unless it trusts that of this node.
     pub(in crate::fs) fn trusts(&self, uid: u32) -> bool {
         uid != ROOT || self.inner.lock().trusts_root
-    }
-
-    /// Whether a user may be answered before the home has done what he asks, which it would not refuse.
-    pub(in crate::fs) fn defers(&self, uid: u32) -> bool {
-        self.has(features::DEFERS) && self.trusts(uid)
-    }
-
-    /// Whether changes of names in a directory, all of which are known, may be kept back.
-    pub(in crate::fs) fn keeps_names(&self, now: Duration, uid: u32, at: Reached<'_>) -> bool {
-        let names = Leases::DIRECTORY | Leases::WRITE_BEHIND;
-        self.defers(uid) && {
-            let mut inner = self.inner.lock();
-            // By another way to it the home may refuse what it lets do by this one.
-            inner.holder.holds(now, at.home, names)
-                && inner.kept_names.get_mut(&at.home).is_some_and(|(file, used)| {
-                    let is_kept = file == at.file;
-                    *used = if is_kept { now } else { *used };
-                    is_kept
-                })
-        }
-    }
-
-    /// The directories in which that was possible in vain for a while: others are to look there without asking for it.
-    pub(super) fn idle_names(&self, now: Duration) -> Vec<InodeNo> {
-        let mut inner = self.inner.lock();
-        let idle =
-            inner.kept_names.extract_if(|_, (_, used)| now.saturating_sub(*used) >= IDLE_NAMES);
-        idle.map(|(ino, _)| ino).collect()
     }
 
     /// That lease is given up, since the file is closed.
@@ -436,12 +410,23 @@ impl NodeCache {
         parent: Reached<'_>,
         name: &FileName,
     ) -> Option<Result<Entry, Errno>> {
+        self.entry_or(now, uid, (parent, name), |_| None)
+    }
+
+    /// The same, with what `instead` says of a file whose attributes are not remembered.
+    pub fn entry_or(
+        &self,
+        now: Duration,
+        uid: u32,
+        (parent, name): (Reached<'_>, &FileName),
+        instead: impl FnOnce(InodeNo) -> Option<Attr>,
+    ) -> Option<Result<Entry, Errno>> {
         let (file, ino) = match self.name(now, uid, parent, name)? {
             Name::Absent => return Some(Err(Errno::NoEnt)),
             Name::Unknown => return None,
             Name::File(file, ino) => (file, ino),
         };
-        let attr = self.attr(now, ino)?;
+        let attr = self.attr(now, ino).or_else(|| instead(ino))?;
         Some(Ok(Entry { file, attr }))
     }
 
@@ -551,6 +536,7 @@ impl Inner {
     ) {
         if !self.off
             && !leases.is_empty()
+            && !self.deferred.contains_key(&ino)
             && self.holder.grant(now, stamp, ino, self.with_place(leases)).contains(leases)
         {
             store(&mut self.memory);

@@ -214,6 +214,7 @@ fn who_was_let_open_a_file_may_open_it_again_until_that_is_recalled() {
         proof: proof.clone(),
         data: Bytes::new(),
         closed: false,
+        filled: false,
     };
     let open = |number, uid, proven, leases| {
         let opened = Opened { proof: opened(number).proof.filter(|_| proven), ..opened(number) };

@@ -7,9 +7,13 @@
 //! A file that its home shows at two places (a bind mount) is two subjects, since each place has permissions and mounts of
 //! its own. Programs see one number of it: by that they notice that they would copy a file over itself.
 //!
+//! A file that is made later has a number before its home has one for it (`unmade`).
+//!
 //! The kernel may know millions of files, so an entry is small, and shares nothing with the message that it came in.
 //!
 //! Lock order: `InodeMap::inner` is a leaf; nothing is called while it is held.
+
+mod unmade;
 
 use std::collections::hash_map::{Entry, RandomState};
 use std::collections::{HashMap, HashSet};
@@ -86,6 +90,8 @@ struct Known {
     place: Option<Box<(InodeNo, FileName)>>,
     /// Its home names it by another id by now.
     is_old: bool,
+    /// The number is not the file's own: the kernel has it since before the file was, or takes nothing in under it.
+    is_made_up: bool,
     _counted: Held,
 }
 
@@ -269,6 +275,19 @@ impl InodeMap {
         self.inner.lock().by_number.get(&number).map_or(number, |known| known.shown)
     }
 
+    /// Counts the last lookup of a number for the one that programs see of it, if that is another. Which that is; the kernel is
+    /// to forget it at once.
+    pub fn count_as_shown(&self, number: InodeNo) -> Option<InodeNo> {
+        let mut inner = self.inner.lock();
+        let known = inner.by_number.get(&number).filter(|known| known.shown != number)?;
+        let (shown, subject) = (known.shown, Arc::clone(&known.subject));
+        let passing = || Known { is_made_up: true, ..Known::new(subject, shown) };
+        inner.by_number.entry(shown).and_modify(|known| known.lookups += 1).or_insert_with(passing);
+        drop(inner);
+        self.forget(number, 1);
+        Some(shown)
+    }
+
     /// Whether the kernel was told of this number and has not said that it has forgotten it: it has it, or takes it in, or
     /// is letting go of it.
     pub fn is_told(&self, number: InodeNo) -> bool {
@@ -319,10 +338,14 @@ impl InodeMap {
             return None;
         }
         let known = entry.remove();
-        inner.hide(number, known.shown);
+        if !known.is_made_up {
+            inner.hide(number, known.shown);
+        }
         // It may have been the second number of something.
         if inner.by_subject.get(&known.subject) == Some(&number) {
             inner.by_subject.remove(&known.subject);
+        } else if known.is_made_up {
+            return None; // what the kernel keeps of the file it has under its own
         }
         if let Some(place) = known.place
             && inner.by_place.get(&*place) == Some(&number)
@@ -343,6 +366,24 @@ impl InodeMap {
         inner.by_number.shrink_to_fit();
         inner.by_subject.shrink_to_fit();
         inner.by_place.shrink_to_fit();
+    }
+}
+
+// === impl Known ===
+
+impl Known {
+    /// Looked up once.
+    fn new(subject: Arc<Subject>, shown: InodeNo) -> Self {
+        Self {
+            subject,
+            shown,
+            lookups: 1,
+            directory: None,
+            place: None,
+            is_old: false,
+            is_made_up: false,
+            _counted: MOUNT_INODES.hold(),
+        }
     }
 }
 
@@ -387,16 +428,7 @@ impl Inner {
         if shown != number {
             *self.shown_of_others.entry(shown).or_default() += 1;
         }
-        let known = Known {
-            subject: Arc::clone(subject),
-            shown,
-            lookups: 1,
-            directory: None,
-            place: None,
-            is_old: false,
-            _counted: MOUNT_INODES.hold(),
-        };
-        self.by_number.insert(number, known);
+        self.by_number.insert(number, Known::new(Arc::clone(subject), shown));
         number
     }
 

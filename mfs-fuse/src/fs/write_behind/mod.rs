@@ -38,6 +38,7 @@ pub use self::closing::Used;
 use self::locks::Locks;
 use self::parts::{PART, Parts};
 use self::seen::Seen;
+pub(super) use self::set::{foreseen, may_wait};
 use super::MountedFs;
 use super::cache::{Changing, NodeCache};
 use super::handle_map::{Fh, Handle};
@@ -49,7 +50,7 @@ use super::process::Asker;
 const MOST_OF_ALL: usize = 64 << 20;
 
 /// How long something is kept at most, by the time that it is looked.
-const LATEST: Duration = Duration::from_millis(250);
+pub(super) const LATEST: Duration = Duration::from_millis(250);
 
 /// How long a file stays leased of which nothing is written: at its home, who opens it without wanting to wait
 /// (O_NONBLOCK) is refused meanwhile.
@@ -398,7 +399,9 @@ impl Batch {
 impl MountedFs {
     /// [`Self::write`] of what may be kept back; does not wait. `None`: it takes the usual way.
     pub fn write_later(&self, asker: Asker, fh: Fh, offset: u64, data: &[u8]) -> Option<u32> {
-        let handle = self.handles.find(fh)?;
+        let Some(handle) = self.handles.find(fh) else {
+            return self.write_unmade(fh, offset, data);
+        };
         let open = handle.as_open().filter(|open| open.writes_behind)?;
         open.writer.store(asker.tid, Ordering::Relaxed);
         // While somebody asks: it is carried for him later.

@@ -29,7 +29,7 @@ struct OnTheWay<'a> {
 impl MountedFs {
     /// Whether anything that was written is yet to go home.
     pub fn is_sending(&self) -> bool {
-        self.cache.behind.bytes.load(Ordering::Relaxed) > 0
+        self.cache.behind.bytes.load(Ordering::Relaxed) > 0 || self.cache.later.is_any()
     }
 
     /// Writes what was taken out to its home, in the file's turn.

@@ -24,13 +24,16 @@ const SET_ID: u16 = 0o6000;
 impl MountedFs {
     /// [`Self::setattr`] of what may wait; does not. `None`: it takes the usual way.
     pub fn set_later(&self, asker: Asker, ino: InodeNo, set: &SetAttr) -> Option<Attr> {
+        if let Some(attr) = self.set_unmade(asker, ino, set) {
+            return Some(attr);
+        }
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
         let cache = self.cache.node(node);
         if !cache.has(features::SETS) || !cache.is_valid(since_boot()) {
             return None;
         }
         let writer = || self.handles.any_of(ino, true);
-        let defers = cache.defers(asker.uid);
+        let defers = cache.defers(since_boot(), asker.uid);
         let attr = self.cache.behind.set((node, home), asker, set, defers, &cache, writer)?;
         Some(Attr { ino, ..attr })
     }
@@ -93,8 +96,8 @@ impl WriteBehind {
             file.batch = Some(batch).filter(|batch| batch.is_of(asker));
         }
         let batch = file.batch.as_mut().filter(|batch| batch.is_of(asker))?;
-        batch.add_set(set);
-        Some(batch.foresee(attr))
+        batch.set = batch.set.followed_by(set);
+        Some(foreseen(attr, &batch.set, batch.parts.end()))
     }
 
     /// Adds what is set to what is about to be taken out; `false` if there is nothing, or somebody else's.
@@ -102,7 +105,7 @@ impl WriteBehind {
         let mut files = self.files.lock();
         let batch = files.get_mut(&key).and_then(|file| file.batch.as_mut());
         batch.filter(|batch| batch.is_of(asker)).is_some_and(|batch| {
-            batch.add_set(set);
+            batch.set = batch.set.followed_by(set);
             batch.is_awaited = true;
             true
         })
@@ -117,36 +120,24 @@ impl Batch {
         let opener = self.handle.as_open().map(|open| open.caller());
         opener.is_some_and(|opener| (opener.uid, opener.gid) == (asker.uid, asker.gid))
     }
+}
 
-    fn add_set(&mut self, set: &SetAttr) {
-        let SetAttr { mode, uid, gid, size: _, atime, mtime } = *set;
-        self.set = SetAttr {
-            mode: mode.or(self.set.mode),
-            uid: uid.or(self.set.uid),
-            gid: gid.or(self.set.gid),
-            size: None,
-            atime: atime.or(self.set.atime),
-            mtime: mtime.or(self.set.mtime),
-        };
-    }
-
-    /// What a file will be like that is like this without it.
-    fn foresee(&self, attr: &Attr) -> Attr {
-        let now = MountedFs::now();
-        let time = |set: Option<SetTime>, else_: Timestamp| match set {
-            Some(SetTime::To(time)) => time,
-            Some(SetTime::Now) | None => else_,
-        };
-        Attr {
-            mode: self.set.mode.unwrap_or(attr.mode),
-            uid: self.set.uid.unwrap_or(attr.uid),
-            gid: self.set.gid.unwrap_or(attr.gid),
-            size: attr.size.max(self.parts.end()),
-            atime: time(self.set.atime, attr.atime),
-            mtime: time(self.set.mtime, if self.parts.is_empty() { attr.mtime } else { now }),
-            ctime: now,
-            ..attr.clone()
-        }
+/// What a file will be like that is like this now, when this is set of it and it is written up to `end`; 0 if it is not written.
+pub(in crate::fs) fn foreseen(attr: &Attr, set: &SetAttr, end: u64) -> Attr {
+    let now = MountedFs::now();
+    let time = |set: Option<SetTime>, else_: Timestamp| match set {
+        Some(SetTime::To(time)) => time,
+        Some(SetTime::Now) | None => else_,
+    };
+    Attr {
+        mode: set.mode.unwrap_or(attr.mode),
+        uid: set.uid.unwrap_or(attr.uid),
+        gid: set.gid.unwrap_or(attr.gid),
+        size: attr.size.max(end),
+        atime: time(set.atime, attr.atime),
+        mtime: time(set.mtime, if end == 0 { attr.mtime } else { now }),
+        ctime: now,
+        ..attr.clone()
     }
 }
 
@@ -156,7 +147,7 @@ fn writes_behind(handle: &Handle) -> bool {
 
 /// Whether nobody at the home of a file that is like this could tell that this is not set of it yet; `defers`: nobody
 /// there looks at it unasked.
-fn may_wait(set: &SetAttr, attr: &Attr, defers: bool) -> bool {
+pub(in crate::fs) fn may_wait(set: &SetAttr, attr: &Attr, defers: bool) -> bool {
     let is_given = |time: Option<SetTime>| time != Some(SetTime::Now); // by the clock of the home
     set.size.is_none()
         && set.mode.is_none_or(|mode| mode == attr.mode || (defers && mode & SET_ID == 0))

@@ -2,6 +2,7 @@
 //! block, locks and open files after. What was begun is finished, whatever becomes of its stream.
 
 mod entering;
+mod filling;
 mod lines;
 mod locking;
 mod releasing;
@@ -82,6 +83,8 @@ struct Job<T: Tree> {
     change: Option<ChangeHold>,
     /// The files that it changes by their names have been announced, too.
     extended: bool,
+    /// Others were in its way.
+    has_waited: bool,
     /// The file whose data it reads to keep it.
     fill: Option<InodeNo>,
     /// It opens a file for writing.
@@ -144,6 +147,7 @@ impl<T: Tree> Dispatch<T> {
             given_up,
             change: None,
             extended: false,
+            has_waited: false,
             fill: None,
             intent: None,
             brief,
@@ -294,7 +298,7 @@ impl<T: Tree> Job<T> {
                 let writes = self.session.opens.lock().writes(ino);
                 coherence.announce_fill(id, session, (ino, writes), self, Self::submit)
             }
-            None => coherence.announce(id, session, touches, self, Self::submit),
+            None => coherence.announce(id, session, touches, self, Self::resume),
         };
         admitted.map(Self::submit).is_some()
     }
@@ -306,13 +310,22 @@ impl<T: Tree> Job<T> {
         session.share.lane.submit(run, |job| dispatch.tree.spawn(job));
     }
 
+    /// The same after it has waited.
+    fn resume(mut self) {
+        self.has_waited = true;
+        self.submit();
+    }
+
     /// What it changes and tells.
     fn effects(&self) -> Effects<'_> {
         // A mount of this node that remembers files asks this daemon for everything.
         let asks =
             self.session.remembers.load(Ordering::Acquire) && !self.session.has(features::DIRECT);
         let past = self.session.owner.local && !asks;
-        Effects::of(&self.operation, past)
+        let mut effects = Effects::of(&self.operation, past);
+        // Who has just used the directory or the file would soon ask for that lease.
+        effects.may_be_deferred &= !self.has_waited;
+        effects
     }
 
     /// Executes the request; on a thread that may block.
@@ -351,7 +364,7 @@ impl<T: Tree> Job<T> {
             return Some(self);
         }
         let coherence = Arc::clone(&self.dispatch.coherence);
-        coherence.extend(id, victims, self, Self::submit)
+        coherence.extend(id, victims, self, Self::resume)
     }
 
     fn run_once(mut self, operation: Operation) {
@@ -416,6 +429,7 @@ impl<T: Tree> Job<T> {
             return Err(kept_back);
         }
         self.note(&answer);
+        self.put_contents(&mut answer);
         dispatch.note_removed(session, &self.operation, &answer);
         if answer.is_ok() {
             drop(dispatch.keep_changing(session, &effects));

@@ -229,6 +229,7 @@ impl Evidence {
                         proof: None,
                         data: Bytes::new(),
                         closed: false,
+                        filled: false,
                     }),
                     _ => Outcome::Entry(entry),
                 })

@@ -207,6 +207,7 @@ fn create(name: &'static [u8], open: u64) -> Create {
         mode: 0o644,
         access: Access::ReadWrite,
         flags: OpenFlags::empty(),
+        contents: None,
     }
 }
 

@@ -135,7 +135,15 @@ fn make(world: &mut World, callers: &mut Callers, step: Move) {
             let (open, name) = (callers.next_open(), callers.name());
             let flags = OpenFlags::EXCLUSIVE;
             let access = Access::ReadWrite;
-            world.submit(Create { parent: file("root"), name, open, mode: 0o644, access, flags });
+            world.submit(Create {
+                parent: file("root"),
+                name,
+                open,
+                mode: 0o644,
+                access,
+                flags,
+                contents: None,
+            });
         }
         Move::Write(n) => {
             if let Some(open) = nth(world, callers, n) {

@@ -1,0 +1,204 @@
+//! `Deferred`: a change of a name that is remembered as made before its home has heard of it (`fs::later`).
+//!
+//! Unlike other own changes (`change`) it leaves the names of its directory in use, so that the next can follow. But no
+//! answer about them is remembered that was made meanwhile: that may be of before it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mfs::client::Answered;
+use mfs::types::op::Entry;
+use mfs::types::{FileId, FileName, InodeNo, Leases};
+use mfs::wire::features;
+
+use super::change::Changing;
+use super::memory::Name;
+use super::node::{Inner, NodeCache, Reached};
+
+/// How long the lease to keep back changes of names is kept that nobody uses.
+const IDLE_NAMES: Duration = Duration::from_secs(2);
+
+/// How long programs wait for a home that has refused something after it was answered.
+const WARY: Duration = Duration::from_secs(10);
+
+/// A change under way. Of one that is dropped nobody knows what has become.
+#[derive(Debug)]
+#[must_use = "nothing more is remembered of its directory until it is ended"]
+pub struct Deferred {
+    node: Arc<NodeCache>,
+    directory: InodeNo,
+    name: FileName,
+    /// The times of the directory are not known meanwhile.
+    attributes: Option<Changing>,
+    /// What the name leads to in the end, and since when that is known.
+    outcome: Option<(Duration, Name)>,
+}
+
+/// A directory in which changes of names may be kept back.
+#[derive(Debug)]
+pub(super) struct KeptNames {
+    /// By which id it was reached. By another way to it the home may refuse what it lets do by this one.
+    file: FileId,
+    /// When that was granted, or used last.
+    used: Duration,
+    /// Files may be removed so, too. Who has one of them open elsewhere counts its name for a moment longer, so that is for who
+    /// has made or listed the directory, and likely clears it.
+    removes: bool,
+}
+
+// === impl KeptNames ===
+
+impl KeptNames {
+    /// Of a directory that was just made or listed.
+    pub(super) fn new(file: &FileId, now: Duration) -> Self {
+        Self { file: file.clone(), used: now, removes: true }
+    }
+
+    /// Of one in which a file was just made.
+    pub(super) fn to_make(file: &FileId, now: Duration) -> Self {
+        Self { removes: false, ..Self::new(file, now) }
+    }
+}
+
+// === impl Deferred ===
+
+impl Deferred {
+    /// Begins the making of a name. `None` unless it is known to be free, and the lease for this is held.
+    pub fn creation(
+        node: &Arc<NodeCache>,
+        now: Duration,
+        at: Reached<'_>,
+        name: &FileName,
+    ) -> Option<Self> {
+        Self::begin(node, now, (at, name), (Name::Absent, Name::Unknown))
+    }
+
+    /// Begins the removal of a name. `None` unless it is known to lead to this file, and the lease for this is held.
+    pub fn removal(
+        node: &Arc<NodeCache>,
+        now: Duration,
+        at: Reached<'_>,
+        name: &FileName,
+        (file, ino): (FileId, InodeNo),
+    ) -> Option<Self> {
+        Self::begin(node, now, (at, name), (Name::File(file, ino), Name::Absent))
+    }
+
+    fn begin(
+        node: &Arc<NodeCache>,
+        now: Duration,
+        (at, name): (Reached<'_>, &FileName),
+        (was, becomes): (Name, Name),
+    ) -> Option<Self> {
+        let directory = at.home;
+        node.with(|inner| {
+            let may = inner.holder.holds(now, directory, Leases::DIRECTORY | Leases::WRITE_BEHIND)
+                && inner.memory.is_reached(directory, at.file)
+                && inner.memory.name(directory, name) == Some(was);
+            may.then(|| {
+                *inner.deferred.entry(directory).or_default() += 1;
+                inner.correct_name(directory, name, Some((now, becomes)));
+            })
+        })?;
+        let attributes =
+            Some(Changing::begin(Arc::clone(node), &[(directory, Leases::ATTRIBUTES)]));
+        let (node, name) = (Arc::clone(node), name.clone());
+        Some(Self { node, directory, name, attributes, outcome: None })
+    }
+
+    /// Its home has answered; the name leads to this file, or to none, unless that is an error.
+    pub fn end<T>(mut self, now: Duration, answer: &Answered<T>, file: Option<&Entry>) {
+        if let Some(attributes) = self.attributes.take() {
+            attributes.end(now, answer);
+        }
+        let named = |entry: &Entry| Name::File(entry.file.detached(), entry.attr.ino);
+        self.outcome = answer.result.is_ok().then(|| (now, file.map_or(Name::Absent, named)));
+    }
+}
+
+impl Drop for Deferred {
+    fn drop(&mut self) {
+        self.node.with(|inner| {
+            inner.correct_name(self.directory, &self.name, self.outcome.take());
+            if let Some(count) = inner.deferred.get_mut(&self.directory) {
+                *count -= 1;
+                if *count == 0 {
+                    inner.deferred.remove(&self.directory);
+                }
+            }
+        });
+    }
+}
+
+// === impl NodeCache ===
+
+impl NodeCache {
+    /// Whether a user may be answered before the home has done what he asks, which it would not refuse.
+    pub(in crate::fs) fn defers(&self, now: Duration, uid: u32) -> bool {
+        self.is_deferring(now) && self.trusts(uid)
+    }
+
+    /// Whether anybody may.
+    pub(in crate::fs) fn is_deferring(&self, now: Duration) -> bool {
+        self.has(features::DEFERS) && now >= self.inner.lock().wary_until
+    }
+
+    /// The home has refused what a program was answered, perhaps for lack of room: the next ones are to hear that themselves.
+    pub(in crate::fs) fn has_refused(&self, now: Duration) {
+        self.inner.lock().wary_until = now + WARY;
+    }
+
+    /// Whether a user may be answered before a file is made in a directory.
+    pub(in crate::fs) fn makes_later(&self, now: Duration, uid: u32, at: Reached<'_>) -> bool {
+        self.kept_names(now, uid, at).is_some()
+    }
+
+    /// Or before one is removed.
+    pub(in crate::fs) fn removes_later(&self, now: Duration, uid: u32, at: Reached<'_>) -> bool {
+        self.kept_names(now, uid, at) == Some(true)
+    }
+
+    /// Uses the lease to keep back changes of names, if it is held: whether it is for removals, too.
+    fn kept_names(&self, now: Duration, uid: u32, at: Reached<'_>) -> Option<bool> {
+        if !self.defers(now, uid) {
+            return None;
+        }
+        let mut inner = self.inner.lock();
+        let is_held = inner.holder.holds(now, at.home, Leases::DIRECTORY | Leases::WRITE_BEHIND);
+        let kept =
+            inner.kept_names.get_mut(&at.home).filter(|kept| is_held && kept.file == *at.file)?;
+        kept.used = now;
+        Some(kept.removes)
+    }
+
+    /// The directories in which that was possible in vain for a while: others are to look there without asking for it.
+    pub(super) fn idle_names(&self, now: Duration) -> Vec<InodeNo> {
+        let mut inner = self.inner.lock();
+        let idle =
+            inner.kept_names.extract_if(|_, kept| now.saturating_sub(kept.used) >= IDLE_NAMES);
+        idle.map(|(ino, _)| ino).collect()
+    }
+}
+
+// === impl Inner ===
+
+impl Inner {
+    /// An own change of a name that takes no time: what was asked for before it is not remembered. Without `becomes` nothing is
+    /// known of the directory any more.
+    fn correct_name(
+        &mut self,
+        directory: InodeNo,
+        name: &FileName,
+        becomes: Option<(Duration, Name)>,
+    ) {
+        let Some((now, becomes)) = becomes else {
+            self.holder.release(directory, Leases::DIRECTORY);
+            return self.memory.drop_under(directory, Leases::DIRECTORY);
+        };
+        let own = self.holder.begin_change(&[(directory, Leases::DIRECTORY)]);
+        match self.holder.end_change(now, own, Leases::DIRECTORY, &[]).kept.is_empty() {
+            true => self.memory.drop_under(directory, Leases::DIRECTORY),
+            false => self.memory.change_name(directory, name, becomes),
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! `Making`: having the home make a file that a program was answered for, by one message as a rule.
+//!
+//! A home that is away is asked until it is back. Its lease is over by then, and somebody else may have made a file of this
+//! name: then this one becomes a conflict copy beside that, so that neither is lost.
+
+use std::os::unix::ffi::OsStringExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use mfs::client::Answered;
+use mfs::clock::since_boot;
+use mfs::export::name_of_copy;
+use mfs::lease::Stamp;
+use mfs::telemetry::metrics::MOUNT_WRITES_APART;
+use mfs::types::op::{self, Call, Contents};
+use mfs::types::{Access, Caller, Errno, FileKind, FileName, OpenFlags, OpenId};
+
+use super::UnderWay;
+use super::unmade::{Stage, Unmade};
+use crate::fs::backing::{Backing, Origin};
+use crate::fs::cache::Deferred;
+use crate::fs::handle_map::Handle;
+use crate::fs::inode_map::Subject;
+use crate::fs::io::attr_of;
+use crate::fs::process::Asker;
+use crate::fs::write_back::{RETRY, is_away};
+use crate::fs::write_behind::LATEST;
+use crate::fs::{MountedFs, Place};
+
+/// How many names of conflict copies are tried.
+const MOST_COPIES: u32 = 100;
+
+/// All that it takes.
+#[derive(Debug)]
+pub(super) struct Making {
+    pub(super) fs: Arc<MountedFs>,
+    pub(super) unmade: Arc<Unmade>,
+    pub(super) under_way: UnderWay,
+    pub(super) backing: Backing,
+    pub(super) caller: Caller,
+    /// As the program has asked for it.
+    pub(super) create: op::Create,
+}
+
+/// What a home has said to a creation.
+#[derive(Debug)]
+struct Created {
+    answer: Answered<op::Opened>,
+    /// By which number it has the file open.
+    open: OpenId,
+    stamp: Stamp,
+}
+
+// === impl Making ===
+
+impl Making {
+    /// Waits for what is to be in the file, and has it made.
+    pub(super) async fn run(self, deferred: Deferred) {
+        self.under_way.rest(LATEST).await;
+        let contents = self.unmade.take(since_boot());
+        let mut made = self.make(&self.create.name, &contents).await;
+        let is_copy = made.answer.result == Err(Errno::Exist);
+        if is_copy {
+            made = self.make_copy(&contents, made).await;
+        }
+        let told = if is_copy { Err(Errno::Io) } else { made.answer.result.clone().map(drop) };
+        let filled = match &made.answer.result {
+            Ok(opened) if !opened.filled => self.fill(made.open, &contents).await,
+            Ok(_) | Err(_) => Ok(()),
+        };
+        let failed = told.and(filled).err();
+        let named = made.answer.clone().map(|opened| opened.entry);
+        let named = Answered { result: told.and(named.result), ..named };
+        deferred.end(since_boot(), &named, named.result.as_ref().ok());
+        if let Some(errno) = failed {
+            self.fs.has_not_done(&self.under_way.change, errno);
+        }
+        let is_closed = self.enter(made, failed);
+        if is_closed && let Some(leaving) = self.fs.let_go(self.unmade.fh) {
+            self.fs.release(leaving).await;
+        }
+    }
+
+    /// Has a new file made under this name; EEXIST if another has it.
+    async fn make(&self, name: &FileName, contents: &Contents) -> Created {
+        let flags = (self.create.flags - OpenFlags::TRUNCATE) | OpenFlags::EXCLUSIVE;
+        let contents = Some(Box::new(contents.clone()));
+        let anew = op::Create { name: name.clone(), flags, contents, ..self.create.clone() };
+        let (mut made, mut is_unknown, mut is_final) = (self.ask(&anew).await, false, true);
+        while let Err(errno) = made.answer.result {
+            // EIO: nobody knows whether it was made, as after a restart of its home.
+            let is_first_doubt = errno == Errno::Io && !is_unknown;
+            is_unknown |= is_first_doubt || !made.answer.is_final;
+            is_final &= made.answer.is_final;
+            if !is_first_doubt && !self.goes_on(errno).await {
+                break;
+            }
+            made = self.ask(&anew).await;
+        }
+        if is_unknown && made.answer.result == Err(Errno::Exist) && self.is_own(&anew).await {
+            let found = op::Create { flags: flags - OpenFlags::EXCLUSIVE, contents: None, ..anew };
+            let found = self.ask(&found).await;
+            made = if found.answer.result.is_ok() { found } else { made };
+        }
+        made.answer.is_final &= is_final;
+        made
+    }
+
+    /// Whether the file that has the name is empty, or has just these bytes: as one is that an earlier attempt has made.
+    async fn is_own(&self, anew: &op::Create) -> bool {
+        let data = anew.contents.as_ref().map(|contents| contents.data.clone()).unwrap_or_default();
+        let (parent, name) = (anew.parent.clone(), anew.name.clone());
+        let Ok(found) = self.insist(op::Lookup { parent, name, keep: false }).await else {
+            return false;
+        };
+        let Ok(size) = u32::try_from(found.attr.size) else { return false };
+        if found.attr.kind != FileKind::Regular || size as usize != data.len() || size == 0 {
+            return found.attr.kind == FileKind::Regular && size == 0;
+        }
+        let (open, access, flags) = (self.backing.new_open(), Access::Read, OpenFlags::empty());
+        let opening = op::Open { file: found.file, open, access, flags, proof: None };
+        if self.backing.call(&self.origin(), opening).await.is_err() {
+            return false;
+        }
+        let read = self.insist(op::Read { open, offset: 0, size, pages: false }).await;
+        let _ = self.insist(op::Release { open }).await; // it is gone either way
+        read.is_ok_and(|read| read.data == data)
+    }
+
+    /// Has it made beside the file that has its name; `refused` is what was said to that.
+    async fn make_copy(&self, contents: &Contents, mut refused: Created) -> Created {
+        let view = self.fs.nodes.view();
+        let own = view.as_ref().and_then(|view| view.by_id(view.me()));
+        let by = own.map_or_else(|| "mount".to_owned(), |own| own.name.to_string());
+        for number in 1..=MOST_COPIES {
+            let copy = name_of_copy(self.create.name.as_os(), &by, number);
+            let Ok(name) = FileName::parse(copy.into_vec()) else { break };
+            let mut made = self.make(&name, contents).await;
+            made.answer.is_final &= refused.answer.is_final;
+            if made.answer.result.is_ok() {
+                MOUNT_WRITES_APART.add_one();
+                tracing::warn!(
+                    node = %self.under_way.change.directory.0.short(),
+                    "{:?} there holds what was written here: another file had got its name meanwhile",
+                    name.as_os()
+                );
+            }
+            if made.answer.result != Err(Errno::Exist) {
+                return made;
+            }
+            refused = made;
+        }
+        refused
+    }
+
+    /// Writes and sets what the home has not taken with the creation; so it is heard why, if it cannot.
+    async fn fill(&self, open: OpenId, contents: &Contents) -> Result<(), Errno> {
+        let mut from = 0;
+        while let Some(write) = contents.write(open, from) {
+            let written = self.insist(write).await?;
+            from += written.size as usize;
+            if from >= contents.data.len() {
+                return written.unset.map_or(Ok(()), Err);
+            }
+            if written.size == 0 {
+                return Err(Errno::NoSpc);
+            }
+        }
+        Ok(())
+    }
+
+    /// Enters the file into the tables of the mount. Whether its program has closed it.
+    fn enter(&self, made: Created, failed: Option<Errno>) -> bool {
+        let (fs, Unmade { ino, fh, .. }) = (&self.fs, &*self.unmade);
+        let node = self.under_way.change.directory.0;
+        let mut state = self.unmade.state.lock();
+        let opened = match &made.answer.result {
+            Ok(opened) => opened,
+            Err(errno) => {
+                state.stage =
+                    Stage::Refused(if *errno == Errno::Stale { Errno::Io } else { *errno });
+                if state.is_closed {
+                    fs.unmade.remove(*fh);
+                }
+                return false;
+            }
+        };
+        let (file, home) = (opened.entry.file.clone(), opened.entry.attr.ino);
+        fs.inodes.made(*ino, &Subject::File { node, file: file.clone(), home });
+        if opened.filled {
+            let answer = made.answer.clone().map(attr_of);
+            fs.may_write_behind(node, made.stamp, &answer);
+            fs.cache.node(node).note_attr(since_boot(), made.stamp, &answer);
+            fs.cache.trim();
+        }
+        if opened.closed {
+            fs.inodes.retire(*ino);
+        } else {
+            let place = Place { node, file, home, backing: self.backing.clone(), is_root: false };
+            let (found, asked) = ((*ino, true), (self.create.access, self.create.flags));
+            let open = fs.open_file(self.caller.clone(), found, place, made.open.into(), asked);
+            open.writer.store(self.unmade.maker.tid, Relaxed);
+            open.job.set_none();
+            open.home_open().into_iter().for_each(|home| home.used().writes());
+            fs.handles.insert_as(*fh, Handle::Open(Box::new(open)));
+            failed.into_iter().for_each(|errno| fs.conflicts.owe((node, home), vec![*fh], errno));
+        }
+        state.stage = Stage::Made;
+        fs.unmade.remove(*fh);
+        state.is_closed
+    }
+
+    async fn ask(&self, create: &op::Create) -> Created {
+        let node = self.under_way.change.directory.0;
+        let (open, stamp) = (self.backing.new_open(), self.fs.cache.node(node).stamp());
+        let create = op::Create { open, ..create.clone() };
+        Created { answer: self.backing.call_leased(&self.origin(), create).await, open, stamp }
+    }
+
+    /// Asks for what may be done twice until the home answers.
+    async fn insist<C: Call + Clone>(&self, call: C) -> Result<C::Output, Errno> {
+        loop {
+            let errno = match self.backing.call(&self.origin(), call.clone()).await {
+                Ok(output) => return Ok(output),
+                Err(errno) => errno,
+            };
+            if !self.goes_on(errno).await {
+                return Err(errno);
+            }
+        }
+    }
+
+    /// Whether the home is to be asked again after this error; then it is time for that. Who waits for the file hears of it.
+    async fn goes_on(&self, errno: Errno) -> bool {
+        if !is_away(errno) || !self.fs.is_member(self.under_way.change.directory.0) {
+            return false;
+        }
+        self.under_way.failed.send_replace(errno);
+        self.under_way.rest(RETRY).await;
+        true
+    }
+
+    /// Who has asked may have ended.
+    fn origin(&self) -> Origin<'_> {
+        Origin::of(Asker { tid: 0, ..self.unmade.maker }, &self.caller)
+    }
+}

@@ -1,0 +1,65 @@
+//! Removing a file without waiting for its home.
+
+use std::sync::Arc;
+
+use mfs::client::Answered;
+use mfs::clock::since_boot;
+use mfs::types::{FileKind, FileName, InodeNo, op};
+
+use crate::fs::MountedFs;
+use crate::fs::backing::{Backing, Origin};
+use crate::fs::cache::{Changing, Deferred, Reached};
+use crate::fs::inode_map::Subject;
+use crate::fs::process::Asker;
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// [`Self::unlink`] of what may be done later: gives what is to be waited for by nobody. `None`: it takes the usual way.
+    pub fn unlink_later(
+        self: &Arc<Self>,
+        asker: Asker,
+        parent: InodeNo,
+        name: &FileName,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let Subject::File { node, file: directory, home } = self.inodes.find(parent)? else {
+            return None;
+        };
+        let at = Reached { home, file: &directory };
+        let (cache, now) = (self.cache.node(node), since_boot());
+        if !cache.removes_later(now, asker.uid, at) {
+            return None;
+        }
+        let (_, removed) = cache.file_of(home, name)?;
+        // By another name others may be looking at it.
+        let attr = cache.attr_if_held(now, removed)?;
+        // Who restores a job removes sockets that are to stay (`bound`).
+        let is_other = matches!(attr.kind, FileKind::Directory | FileKind::Socket);
+        if is_other || attr.nlink != 1 {
+            return None;
+        }
+        let backing = self.nodes.backing_of(node, &directory).ok()?;
+        if !matches!(backing, Backing::Remote(_)) {
+            return None;
+        }
+        let before = ((node, home), cache.attr_if_held(now, home));
+        let under_way = self.cache.later.begin(before, name, Some(removed))?;
+        let file = cache.file_of(home, name).filter(|(_, found)| *found == removed)?;
+        // The lease is looked at once more: a home that has asked for it meanwhile was not told to wait for this.
+        let deferred = Deferred::removal(&cache, since_boot(), at, name, file.clone())?;
+        Changing::begin_unnaming(Arc::clone(&cache), removed).end(now, &Answered::without(Ok(())));
+        cache.has_renamed(removed, (home, name), None);
+        let (fs, name, caller) = (Arc::clone(self), name.clone(), asker.caller());
+        Some(async move {
+            // Who has asked may have ended.
+            let origin = Origin::of(Asker { tid: 0, ..asker }, &caller);
+            let unlink =
+                op::Unlink { parent: directory, name, known: vec![file.0], returns: false };
+            let answer = backing.call_leased(&origin, unlink).await;
+            deferred.end(since_boot(), &answer, None);
+            if let Err(errno) = answer.result {
+                fs.has_not_done(&under_way.change, errno);
+            }
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! What comes with the creation of a file: its first bytes, its attributes and its closing.
+//!
+//! That is seen to after the creation was noted as done (`once`). So a daemon that is killed in between leaves an open file, of
+//! which its client hears that nothing is in it; and to write the same once more does no harm.
+
+use mfs::types::op::{Contents, Operation, Outcome};
+use mfs::types::{Attr, OpenId};
+
+use super::Job;
+use crate::rpc::opens_of::OpensOf;
+use crate::rpc::run::Answer;
+use crate::rpc::tree::{Opens, Tree};
+
+// === impl Job ===
+
+impl<T: Tree> Job<T> {
+    /// Puts into the file that was made what came with the request. The write is not announced: nobody finds the file while the
+    /// session keeps back what it does in the directory. Else, and after any error, it is left to its client.
+    pub(super) fn put_contents(&self, answer: &mut Answer) {
+        let (Operation::Create(create), Ok(Outcome::Opened(opened))) = (&self.operation, answer)
+        else {
+            return;
+        };
+        let Some(contents) = &create.contents else { return };
+        let (tree, coherence) = (&self.dispatch.tree, &self.dispatch.coherence);
+        let directory = tree.number_of(&create.parent);
+        let is_alone = directory.is_some_and(|ino| coherence.may_store(self.session.id, ino));
+        let Some(opens) = self.opens().ok().filter(|_| is_alone) else { return };
+        let is_whole = self.write_contents(contents, create.open, &opens);
+        let attr = opens.find(create.open).and_then(|open| T::attr_of_open(&open).ok());
+        let Some(attr) = attr else { return };
+        // Neither bytes nor a mode give it extended attributes.
+        opened.entry.attr = Attr { plain: opened.entry.attr.plain, ..attr };
+        opened.filled = is_whole;
+        if is_whole && contents.closes {
+            opens.forget(create.open);
+            opened.closed = true;
+        }
+    }
+
+    /// Whether all is written and set.
+    fn write_contents(&self, contents: &Contents, open: OpenId, opens: &OpensOf<'_, T>) -> bool {
+        let Some(write) = contents.write(open, 0) else { return true };
+        match self.dispatch.execute(&self.caller, write.into(), opens) {
+            Ok(Outcome::Written(written)) => {
+                written.size as usize == contents.data.len() && written.unset.is_none()
+            }
+            Ok(_) | Err(_) => false,
+        }
+    }
+}

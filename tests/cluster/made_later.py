@@ -1,0 +1,91 @@
+"""Makes, writes, moves, removes and looks at files by chance, and says all that it is told.
+
+usage: made_later.py DIRECTORY SEED STEPS
+"""
+import errno, hashlib, os, random, sys
+
+os.mkdir(sys.argv[1])
+os.chdir(sys.argv[1])
+random.seed(int(sys.argv[2]))
+directories, opens = [], []
+
+
+def name():
+    return f"{random.choice(directories[-2:])}/{random.choice('abcdefghijkl')}"
+
+
+def described(found):
+    return found.st_size, oct(found.st_mode), found.st_nlink, found.st_uid, found.st_mtime < 10 and found.st_mtime
+
+
+def directory():
+    directories.append(str(len(directories)))
+    os.mkdir(directories[-1])
+
+
+def create():
+    flags = random.choice([os.O_EXCL, os.O_EXCL, os.O_TRUNC, 0]) | random.choice([os.O_WRONLY, os.O_RDWR])
+    opens.append(os.open(name(), os.O_CREAT | flags, random.choice([0o600, 0o644, 0o755])))
+    write()
+    if random.random() < 0.7:
+        close()
+
+
+def write():
+    return os.write(opens[-1], random.randbytes(random.choice([0, 10, 4000, 40000])))
+
+
+def change():
+    f = opens[-1]
+    random.choice([lambda: os.fchmod(f, 0o640), lambda: os.fchown(f, 7, 7), lambda: os.utime(f, (1, 2)), lambda: os.ftruncate(f, 5)])()
+
+
+def close():
+    os.close(opens.pop())
+
+
+def look():
+    return described(os.fstat(random.choice(opens)))
+
+
+def stat():
+    return described(os.stat(name()))
+
+
+def content(path):
+    with open(path, "rb") as file:
+        return hashlib.sha1(file.read()).hexdigest()
+
+
+def read():
+    return content(name())
+
+
+def remove():
+    os.unlink(name())
+
+
+def move():
+    os.rename(name(), name())
+
+
+def link():
+    os.link(name(), name())
+
+
+def listing():
+    return sorted((entry.name, entry.inode() == entry.stat().st_ino) for entry in os.scandir(directories[-1]))
+
+
+directory()
+steps = {create: 30, write: 6, change: 6, close: 12, remove: 12, stat: 5, read: 4, directory: 2, look: 2, move: 2, link: 1, listing: 1}
+for step in random.choices(list(steps), list(steps.values()), k=int(sys.argv[3])):
+    try:
+        print(step.__name__, step())
+    except OSError as error:
+        print(step.__name__, errno.errorcode[error.errno])
+    except IndexError:
+        pass  # nothing is open
+for place in directories:
+    for path in sorted(f"{place}/{entry}" for entry in os.listdir(place)):
+        print(path, described(os.stat(path)), content(path))

@@ -1,0 +1,203 @@
+//! Files that a program makes, writes and closes before their home hears of them (`local = "mfs-only"`): what that takes, and
+//! what becomes of them when the home is killed, cut off, or refuses.
+
+use std::time::Duration;
+
+use mfs_tests::{Cluster, Node, Setup, eventually};
+
+const LONG: Duration = Duration::from_secs(60);
+
+const UNANSWERED: &str = "mfs_server_recalls_unanswered_total";
+
+/// How all programs begin: in a new directory of n2. `put` makes a file that only its owner may read, as tar(1) does.
+const BEGINNING: &str = "import errno, os, sys
+os.mkdir(sys.argv[1]); os.chdir(sys.argv[1])
+def pause(): print('begun', flush=True); sys.stdin.readline()
+def text(n): return b'%d ' % n * 1000
+def put(n):
+    f = os.open(str(n), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    os.write(f, text(n)); os.utime(f, (n, n)); os.fchown(f, 1000, 100); os.fchmod(f, 0o400); os.close(f)
+def told(call, *words):
+    try: call(*words); return 'done'
+    except OSError as error: return errno.errorcode[error.errno]
+";
+
+fn cluster(nodes: u32) -> Cluster {
+    let cluster = Setup::nodes(nodes).mfs_only().up();
+    cluster.node(2).run("mkdir -p /data && chmod 777 /data");
+    cluster
+}
+
+/// Runs a program on n1 in `/data/NAME` of n2; `then` is done when it pauses. What it says after that.
+fn run(cluster: &Cluster, name: &str, program: &str, then: impl FnOnce()) -> String {
+    cluster.node(1).run_paused(
+        &format!("{BEGINNING}{program}"),
+        &[&format!("/mfs/n2/data/{name}")],
+        then,
+    )
+}
+
+/// Whether a directory has the files that `put` makes of the numbers below this one, and no others.
+fn has_all(node: Node<'_>, directory: &str, files: u32) -> bool {
+    let look = format!(
+        "import os; os.chdir('{directory}')
+assert sorted(map(int, os.listdir())) == list(range({files}))
+for n in range({files}):
+    s = os.stat(str(n))
+    assert (s.st_mode, s.st_uid, s.st_gid, s.st_mtime) == (0o100400, 1000, 100, n)
+    assert open(str(n), 'rb').read() == b'%d ' % n * 1000"
+    );
+    node.try_run(&format!("python3 -c \"{look}\"")).status.success()
+}
+
+fn sent(node: Node<'_>, operation: &str) -> u64 {
+    node.mount_figures()["mfs_client_requests_sent_total"][operation].as_u64().unwrap_or(0)
+}
+
+/// Its bytes, its attributes and its closing go with its creation; and the program does not wait even for that.
+#[test]
+fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for() {
+    let cluster = cluster(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program = "pause(); [put(n) for n in range(40)]; print('done')";
+    assert_eq!(run(&cluster, "d", program, || n2.stop()), "done");
+    assert_eq!(n2.root().join("data/d").read_dir().expect("it is there").count(), 0);
+    n2.start();
+    assert!(has_all(n2, "/mfs/n2/data/d", 40) && has_all(n2, "/data/d", 40));
+    // Python looks for modules where it stands, by an opening and a closing.
+    let counts =
+        ["Create", "Write", "SetAttributes", "Flush", "Release"].map(|name| sent(n1, name));
+    assert_eq!(counts, [40, 0, 0, 0, sent(n1, "Open")], "{}", n1.mount_figures());
+}
+
+/// The lease on a directory is given back when it is not used, and comes again with the next file.
+#[test]
+fn who_comes_back_to_a_directory_waits_for_the_first_file_alone() {
+    let cluster = cluster(2);
+    let n2 = cluster.node(2);
+    let program = "import time; time.sleep(3); put(0); pause(); [put(n) for n in range(1, 10)]";
+    run(&cluster, "d", program, || n2.stop());
+    n2.start();
+    assert!(has_all(n2, "/mfs/n2/data/d", 10));
+}
+
+/// Before the creation, after it, and after the bytes that came with it.
+#[test]
+fn a_kill_of_the_home_at_any_step_of_it_is_not_noticed() {
+    let cluster = cluster(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    for point in ["apply:Create", "applied:Create", "apply:Write", "applied:Write", "reply:Create"]
+    {
+        n2.kill_daemon();
+        n2.start_failing(&format!("{point}@5=kill"));
+        eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+        let name = point.replace(':', "-");
+        let program =
+            "pause(); [put(n) for n in range(20)]; print(told(os.fsync, os.open('.', 0)))";
+        std::thread::scope(|scope| {
+            let running = scope.spawn(|| run(&cluster, &name, program, || {}));
+            eventually("it is killed", LONG, || !n2.has_daemon());
+            n2.start();
+            assert_eq!(running.join().expect("it has run"), "done", "{point}");
+        });
+        assert!(has_all(n2, &format!("/data/{name}"), 20), "{point}");
+    }
+}
+
+/// Its lease ends meanwhile, and another node makes a file of one of the names.
+#[test]
+fn what_a_node_has_made_that_was_cut_off_comes_later_and_overwrites_nothing() {
+    let cluster = cluster(3);
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    let program = "pause(); [put(n) for n in range(10)]; print('done')";
+    assert_eq!(run(&cluster, "d", program, || n1.partition()), "done");
+    n3.run("echo other >/mfs/n2/data/d/9");
+    n1.heal();
+    eventually("all has come", LONG, || n2.run("ls /data/d | wc -l") == "11");
+    eventually("n1 hears of it", LONG, || {
+        n1.try_run("sync /mfs/n2/data/d").stderr.contains("Input/output error")
+    });
+    n1.run("sync /mfs/n2/data/d");
+    assert_eq!(n2.run("cat /mfs/n2/data/d/9"), "other");
+    n2.run("mv /mfs/n2/data/d/9.mfs-conflict-n1-1 /mfs/n2/data/d/9");
+    assert!(has_all(n2, "/data/d", 10));
+}
+
+/// The answers are lost, and so is the session that would tell what has become of them.
+#[test]
+fn what_was_made_unheard_is_found_again_and_not_made_twice() {
+    let cluster = cluster(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("umount /mfs && mount -t mfs -o timeo=2 mfs /mfs");
+    let program = "pause(); [put(n) for n in range(10)]; print(told(os.listdir))";
+    let said = run(&cluster, "d", program, || n2.stop());
+    assert!(["ETIMEDOUT", "EHOSTDOWN"].contains(&said.as_str()), "{said}");
+    n2.start();
+    eventually("n1 has all done", LONG, || n1.try_run("ls /mfs/n2/data/d").status.success());
+    n1.run("sync /mfs/n2/data/d");
+    assert!(has_all(n2, "/data/d", 10), "{}", n2.run("ls -l /data/d"));
+}
+
+/// By whatever is done next through its descriptor, and once by fsync(2) of the directory; the next program is refused itself.
+#[test]
+fn a_file_that_the_home_refuses_is_told_of() {
+    let cluster = cluster(2);
+    let n2 = cluster.node(2);
+    n2.run("mkdir /data/few && mount -t tmpfs -o nr_inodes=4 tmpfs /data/few");
+    let program = "pause(); d = os.open('.', 0)
+opens = [os.open(name, os.O_WRONLY | os.O_CREAT) for name in 'abc']
+print(*[told(os.fstat, f) for f in opens], told(os.write, opens[2], b'x'), told(os.close, opens[2]))
+print(told(os.fsync, d), told(os.fsync, d), *sorted(os.listdir()), told(os.open, 'd', os.O_WRONLY | os.O_CREAT))";
+    let said = run(&cluster, "few/d", program, || {});
+    assert_eq!(said, "done done ENOSPC ENOSPC ENOSPC\nENOSPC done a b ENOSPC");
+}
+
+/// Who goes on writing to a full disk hears of it himself, though he never syncs.
+#[test]
+fn a_full_disk_is_told_to_who_goes_on() {
+    let cluster = cluster(2);
+    cluster.node(2).run("mkdir /data/small && mount -t tmpfs -o size=64k tmpfs /data/small");
+    let program = "pause(); said = [told(put, n) for n in range(200)]
+print(set(said[100:]), told(os.fsync, os.open('.', 0)))";
+    assert_eq!(run(&cluster, "small/d", program, || {}), "{'ENOSPC'} ENOSPC");
+}
+
+/// What is made just before the end of a mount is not lost with it.
+#[test]
+fn the_end_of_a_mount_waits_for_them() {
+    let cluster = cluster(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    run(&cluster, "d", "pause(); [put(n) for n in range(40)]", || n2.stop());
+    n1.run("umount /mfs");
+    n2.start();
+    eventually("all has come", LONG, || has_all(n2, "/data/d", 40));
+}
+
+/// It says the same as on the file system itself: alone, and while another node looks at whatever it makes. `LATER_SEEDS` says
+/// with how many seeds (2).
+#[test]
+fn a_program_cannot_tell_what_is_done_later() {
+    let cluster = cluster(3);
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    let seeds = std::env::var("LATER_SEEDS").map_or(2, |text| text.parse().expect("a number"));
+    for seed in 0..seeds {
+        let said = |node: Node<'_>, directory: String| {
+            let words = ["-c", include_str!("made_later.py"), &directory, &seed.to_string(), "800"];
+            let output = node.command("python3").args(words).output().expect("mfs lab exec starts");
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            String::from_utf8_lossy(&output.stdout).into_owned()
+        };
+        let wanted = said(n2, format!("/data/local-{seed}"));
+        let got = std::thread::scope(|scope| {
+            let running = scope.spawn(|| said(n1, format!("/mfs/n2/data/{seed}")));
+            while seed % 2 == 1 && !running.is_finished() {
+                n3.try_run(&format!("ls -lR /mfs/n2/data/{seed}"));
+            }
+            running.join().expect("it has run")
+        });
+        let differing = wanted.lines().zip(got.lines()).enumerate().find(|(_, (a, b))| a != b);
+        assert!(wanted == got, "seed {seed}: {differing:?}");
+    }
+    assert!(sent(n1, "Create") > 200 && n2.daemon_figures()[UNANSWERED] == 0);
+}
