@@ -244,6 +244,9 @@ impl Peers {
                 return answer;
             }
             Ok(Outcome::Data(read)) => metrics::CLIENT_READ_BYTES.add(read.data.len() as u64),
+            Ok(Outcome::Opened(opened)) if opened.filled => {
+                metrics::CLIENT_WRITTEN_BYTES.add(opened.entry.attr.size);
+            }
             Ok(Outcome::Written(written)) if writes => {
                 metrics::CLIENT_WRITTEN_BYTES.add(u64::from(written.size));
             }

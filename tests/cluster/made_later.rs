@@ -68,6 +68,7 @@ fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for(
     let counts =
         ["Create", "Write", "SetAttributes", "Flush", "Release"].map(|name| sent(n1, name));
     assert_eq!(counts, [40, 0, 0, 0, sent(n1, "Open")], "{}", n1.mount_figures());
+    assert_eq!(n1.mount_figures()["mfs_client_written_bytes_total"], 10 * 2_000 + 30 * 3_000);
 }
 
 /// The lease on a directory is given back when it is not used, and comes again with the next file.
