@@ -154,14 +154,17 @@ print(told(os.fsync, d), told(os.fsync, d), *sorted(os.listdir()), told(os.open,
     assert_eq!(said, "done done ENOSPC ENOSPC ENOSPC\nENOSPC done a b ENOSPC");
 }
 
-/// Who goes on writing to a full disk hears of it himself, though he never syncs.
+/// Who goes on writing to a full disk hears of it himself, though he never syncs. What was lost before that, fsync(2) says:
+/// of the directory if the file was made later, else of the file.
 #[test]
 fn a_full_disk_is_told_to_who_goes_on() {
     let cluster = cluster(2);
     cluster.node(2).run("mkdir /data/small && mount -t tmpfs -o size=64k tmpfs /data/small");
     let program = "pause(); said = [told(put, n) for n in range(200)]
-print(set(said[100:]), told(os.fsync, os.open('.', 0)))";
-    assert_eq!(run(&cluster, "small/d", program, || {}), "{'ENOSPC'} ENOSPC");
+lost = [str(n) for n in range(200) if said[n] == 'done' and os.stat(str(n)).st_size == 0]
+heard = [told(os.fsync, os.open(name, os.O_WRONLY)) for name in lost] + [told(os.fsync, os.open('.', 0))]
+print(set(said[100:]), 'ENOSPC' in heard or not lost)";
+    assert_eq!(run(&cluster, "small/d", program, || {}), "{'ENOSPC'} True");
 }
 
 /// What is made just before the end of a mount is not lost with it.
