@@ -106,26 +106,26 @@ fn a_kill_of_the_home_at_any_step_of_it_is_not_noticed() {
     }
 }
 
-/// Its lease ends meanwhile, and another node makes a file of one of the names.
+/// Its lease ends meanwhile, and another node makes files of two of the names: an empty one, as for a lock, is not its own.
 #[test]
 fn what_a_node_has_made_that_was_cut_off_comes_later_and_overwrites_nothing() {
     let cluster = cluster(3);
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     let program = "pause(); [put(n) for n in range(10)]; print('done')";
     assert_eq!(run(&cluster, "d", program, || n1.partition()), "done");
-    n3.run("echo other >/mfs/n2/data/d/9");
+    n3.run("cd /mfs/n2/data/d && echo other >9 && touch 8");
     n1.heal();
-    eventually("all has come", LONG, || n2.run("ls /data/d | wc -l") == "11");
+    eventually("all has come", LONG, || n2.run("ls /data/d | wc -l") == "12");
     eventually("n1 hears of it", LONG, || {
         n1.try_run("sync /mfs/n2/data/d").stderr.contains("Input/output error")
     });
     n1.run("sync /mfs/n2/data/d");
-    assert_eq!(n2.run("cat /mfs/n2/data/d/9"), "other");
-    n2.run("mv /mfs/n2/data/d/9.mfs-conflict-n1-1 /mfs/n2/data/d/9");
+    assert_eq!(n2.run("cd /mfs/n2/data/d && cat 8 9"), "other");
+    n2.run("cd /mfs/n2/data/d && for n in 8 9; do mv $n.mfs-conflict-n1-1 $n; done");
     assert!(has_all(n2, "/data/d", 10));
 }
 
-/// The answers are lost, and so is the session that would tell what has become of them.
+/// The home is silent for longer than programs wait, and does it afterwards.
 #[test]
 fn what_was_made_unheard_is_found_again_and_not_made_twice() {
     let cluster = cluster(2);
@@ -165,6 +165,19 @@ lost = [str(n) for n in range(200) if said[n] == 'done' and os.stat(str(n)).st_s
 heard = [told(os.fsync, os.open(name, os.O_WRONLY)) for name in lost] + [told(os.fsync, os.open('.', 0))]
 print(set(said[100:]), 'ENOSPC' in heard or not lost)";
     assert_eq!(run(&cluster, "small/d", program, || {}), "{'ENOSPC'} True");
+}
+
+/// All are made later, since the home stands still meanwhile.
+#[test]
+fn what_finds_no_room_after_it_was_closed_is_told_by_its_directory() {
+    let cluster = cluster(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("mkdir /data/small && mount -t tmpfs -o size=64k tmpfs /data/small");
+    run(&cluster, "small/d", "pause(); [put(n) for n in range(30)]", || n2.stop());
+    n2.start();
+    eventually("n1 has all done", LONG, || n1.try_run("ls /mfs/n2/data/small/d").status.success());
+    assert!(n1.refused("sync /mfs/n2/data/small/d").contains("No space left on device"));
+    n1.run("sync /mfs/n2/data/small/d");
 }
 
 /// What is made just before the end of a mount is not lost with it.

@@ -31,6 +31,12 @@ impl Remote {
         Self { node, ..self.clone() }
     }
 
+    /// The same way for who waits as with `hard`, whatever the mount says.
+    #[must_use]
+    pub fn without_time_limit(&self) -> Self {
+        Self { terms: Terms { hard: true, ..self.terms }, ..self.clone() }
+    }
+
     /// The node.
     pub const fn node(&self) -> NodeId {
         self.node

@@ -203,7 +203,7 @@ impl MountedFs {
         }
     }
 
-    pub(super) fn is_member(&self, node: NodeId) -> bool {
+    fn is_member(&self, node: NodeId) -> bool {
         self.nodes.view().is_none_or(|view| view.by_id(node).is_some())
     }
 

@@ -1,8 +1,9 @@
 //! `Making`: having the home make a file that a program was answered for, by one message as a rule.
 //!
-//! A home that is away is asked until it is back. Its lease is over by then, and somebody else may have made a file of this
+//! A home that is away is waited for as with `hard`, so that the session knows what has become of the request. Its lease is over by then, and somebody else may have made a file of this
 //! name: then this one becomes a conflict copy beside that, so that neither is lost.
 
+use std::convert::Infallible;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,7 +14,8 @@ use mfs::export::name_of_copy;
 use mfs::lease::Stamp;
 use mfs::telemetry::metrics::MOUNT_WRITES_APART;
 use mfs::types::op::{self, Call, Contents};
-use mfs::types::{Access, Caller, Errno, FileKind, FileName, OpenFlags, OpenId};
+use mfs::types::{Caller, Errno, FileName, OpenFlags, OpenId};
+use tokio::time::timeout;
 
 use super::UnderWay;
 use super::unmade::{Stage, Unmade};
@@ -23,6 +25,7 @@ use crate::fs::handle_map::Handle;
 use crate::fs::inode_map::Subject;
 use crate::fs::io::attr_of;
 use crate::fs::process::Asker;
+use crate::fs::remote::Remote;
 use crate::fs::write_back::{RETRY, is_away};
 use crate::fs::write_behind::LATEST;
 use crate::fs::{MountedFs, Place};
@@ -36,7 +39,7 @@ pub(super) struct Making {
     pub(super) fs: Arc<MountedFs>,
     pub(super) unmade: Arc<Unmade>,
     pub(super) under_way: UnderWay,
-    pub(super) backing: Backing,
+    pub(super) remote: Remote,
     pub(super) caller: Caller,
     /// As the program has asked for it.
     pub(super) create: op::Create,
@@ -56,7 +59,7 @@ struct Created {
 impl Making {
     /// Waits for what is to be in the file, and has it made.
     pub(super) async fn run(self, deferred: Deferred) {
-        self.under_way.rest(LATEST).await;
+        let _ = timeout(LATEST, self.under_way.change.wanted.notified()).await; // either way
         let contents = self.unmade.take(since_boot());
         let mut made = self.make(&self.create.name, &contents).await;
         let is_copy = made.answer.result == Err(Errno::Exist);
@@ -86,45 +89,9 @@ impl Making {
         let flags = (self.create.flags - OpenFlags::TRUNCATE) | OpenFlags::EXCLUSIVE;
         let contents = Some(Box::new(contents.clone()));
         let anew = op::Create { name: name.clone(), flags, contents, ..self.create.clone() };
-        let (mut made, mut is_unknown, mut is_final) = (self.ask(&anew).await, false, true);
-        while let Err(errno) = made.answer.result {
-            // EIO: nobody knows whether it was made, as after a restart of its home.
-            let is_first_doubt = errno == Errno::Io && !is_unknown;
-            is_unknown |= is_first_doubt || !made.answer.is_final;
-            is_final &= made.answer.is_final;
-            if !is_first_doubt && !self.goes_on(errno).await {
-                break;
-            }
-            made = self.ask(&anew).await;
-        }
-        if is_unknown && made.answer.result == Err(Errno::Exist) && self.is_own(&anew).await {
-            let found = op::Create { flags: flags - OpenFlags::EXCLUSIVE, contents: None, ..anew };
-            let found = self.ask(&found).await;
-            made = if found.answer.result.is_ok() { found } else { made };
-        }
-        made.answer.is_final &= is_final;
-        made
-    }
-
-    /// Whether the file that has the name is empty, or has just these bytes: as one is that an earlier attempt has made.
-    async fn is_own(&self, anew: &op::Create) -> bool {
-        let data = anew.contents.as_ref().map(|contents| contents.data.clone()).unwrap_or_default();
-        let (parent, name) = (anew.parent.clone(), anew.name.clone());
-        let Ok(found) = self.insist(op::Lookup { parent, name, keep: false }).await else {
-            return false;
-        };
-        let Ok(size) = u32::try_from(found.attr.size) else { return false };
-        if found.attr.kind != FileKind::Regular || size as usize != data.len() || size == 0 {
-            return found.attr.kind == FileKind::Regular && size == 0;
-        }
-        let (open, access, flags) = (self.backing.new_open(), Access::Read, OpenFlags::empty());
-        let opening = op::Open { file: found.file, open, access, flags, proof: None };
-        if self.backing.call(&self.origin(), opening).await.is_err() {
-            return false;
-        }
-        let read = self.insist(op::Read { open, offset: 0, size, pages: false }).await;
-        let _ = self.insist(op::Release { open }).await; // it is gone either way
-        read.is_ok_and(|read| read.data == data)
+        let made = self.ask(&anew).await;
+        // Nobody knows whether it was made, as when the session was lost. If it was, there is a copy without need.
+        if made.answer.result == Err(Errno::Io) { self.ask(&anew).await } else { made }
     }
 
     /// Has it made beside the file that has its name; `refused` is what was said to that.
@@ -135,8 +102,7 @@ impl Making {
         for number in 1..=MOST_COPIES {
             let copy = name_of_copy(self.create.name.as_os(), &by, number);
             let Ok(name) = FileName::parse(copy.into_vec()) else { break };
-            let mut made = self.make(&name, contents).await;
-            made.answer.is_final &= refused.answer.is_final;
+            let made = self.make(&name, contents).await;
             if made.answer.result.is_ok() {
                 MOUNT_WRITES_APART.add_one();
                 tracing::warn!(
@@ -157,7 +123,7 @@ impl Making {
     async fn fill(&self, open: OpenId, contents: &Contents) -> Result<(), Errno> {
         let mut from = 0;
         while let Some(write) = contents.write(open, from) {
-            let written = self.insist(write).await?;
+            let written = self.insist(write).await.result?;
             from += written.size as usize;
             if from >= contents.data.len() {
                 return written.unset.map_or(Ok(()), Err);
@@ -196,7 +162,8 @@ impl Making {
         if opened.closed {
             fs.inodes.retire(*ino);
         } else {
-            let place = Place { node, file, home, backing: self.backing.clone(), is_root: false };
+            let backing = Backing::Remote(self.remote.clone());
+            let place = Place { node, file, home, backing, is_root: false };
             let (found, asked) = ((*ino, true), (self.create.access, self.create.flags));
             let open = fs.open_file(self.caller.clone(), found, place, made.open.into(), asked);
             open.writer.store(self.unmade.maker.tid, Relaxed);
@@ -212,32 +179,32 @@ impl Making {
 
     async fn ask(&self, create: &op::Create) -> Created {
         let node = self.under_way.change.directory.0;
-        let (open, stamp) = (self.backing.new_open(), self.fs.cache.node(node).stamp());
+        let (open, stamp) = (self.remote.new_open(), self.fs.cache.node(node).stamp());
         let create = op::Create { open, ..create.clone() };
-        Created { answer: self.backing.call_leased(&self.origin(), create).await, open, stamp }
+        Created { answer: self.insist(create).await, open, stamp }
     }
 
-    /// Asks for what may be done twice until the home answers.
-    async fn insist<C: Call + Clone>(&self, call: C) -> Result<C::Output, Errno> {
+    /// Waits for the answer however long the home is away.
+    async fn insist<C: Call>(&self, call: C) -> Answered<C::Output> {
+        let (patient, origin) = (self.remote.without_time_limit(), self.origin());
+        tokio::select! {
+            biased;
+            answer = patient.call_leased(&origin, call) => answer,
+            never = self.tell_while_away() => match never {},
+        }
+    }
+
+    /// Has programs that wait for the file hear what they would if they asked its home themselves.
+    async fn tell_while_away(&self) -> Infallible {
         loop {
-            let errno = match self.backing.call(&self.origin(), call.clone()).await {
-                Ok(output) => return Ok(output),
-                Err(errno) => errno,
-            };
-            if !self.goes_on(errno).await {
-                return Err(errno);
+            tokio::time::sleep(RETRY).await;
+            let look = op::StatFsOf { file: self.create.parent.clone() };
+            if let Err(errno) = self.remote.call(&self.origin(), look).await
+                && is_away(errno)
+            {
+                self.under_way.failed.send_replace(errno);
             }
         }
-    }
-
-    /// Whether the home is to be asked again after this error; then it is time for that. Who waits for the file hears of it.
-    async fn goes_on(&self, errno: Errno) -> bool {
-        if !is_away(errno) || !self.fs.is_member(self.under_way.change.directory.0) {
-            return false;
-        }
-        self.under_way.failed.send_replace(errno);
-        self.under_way.rest(RETRY).await;
-        true
     }
 
     /// Who has asked may have ended.

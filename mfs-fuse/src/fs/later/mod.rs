@@ -176,13 +176,6 @@ impl Awaited {
 
 // === impl UnderWay ===
 
-impl UnderWay {
-    /// Waits until somebody waits for it, so long at most.
-    async fn rest(&self, longest: Duration) {
-        let _ = tokio::time::timeout(longest, self.change.wanted.notified()).await; // either way
-    }
-}
-
 impl Drop for UnderWay {
     fn drop(&mut self) {
         let mut changes = self.later.changes.lock();

@@ -30,7 +30,7 @@ impl MountedFs {
         if !cache.removes_later(now, asker.uid, at) {
             return None;
         }
-        let (_, removed) = cache.file_of(home, name)?;
+        let (file, removed) = cache.file_of(home, name)?;
         // By another name others may be looking at it.
         let attr = cache.attr_if_held(now, removed)?;
         // Who restores a job removes sockets that are to stay (`bound`).
@@ -44,17 +44,15 @@ impl MountedFs {
         }
         let before = ((node, home), cache.attr_if_held(now, home));
         let under_way = self.cache.later.begin(before, name, Some(removed))?;
-        let file = cache.file_of(home, name).filter(|(_, found)| *found == removed)?;
         // The lease is looked at once more: a home that has asked for it meanwhile was not told to wait for this.
-        let deferred = Deferred::removal(&cache, since_boot(), at, name, file.clone())?;
+        let deferred = Deferred::removal(&cache, since_boot(), at, name, (file.clone(), removed))?;
         Changing::begin_unnaming(Arc::clone(&cache), removed).end(now, &Answered::without(Ok(())));
         cache.has_renamed(removed, (home, name), None);
         let (fs, name, caller) = (Arc::clone(self), name.clone(), asker.caller());
         Some(async move {
             // Who has asked may have ended.
             let origin = Origin::of(Asker { tid: 0, ..asker }, &caller);
-            let unlink =
-                op::Unlink { parent: directory, name, known: vec![file.0], returns: false };
+            let unlink = op::Unlink { parent: directory, name, known: vec![file], returns: false };
             let answer = backing.call_leased(&origin, unlink).await;
             deferred.end(since_boot(), &answer, None);
             if let Err(errno) = answer.result {

@@ -160,10 +160,9 @@ impl MountedFs {
         if !is_plain || !cache.makes_later(now, asker.uid, at) || asker.job().is_some() {
             return None;
         }
-        let backing = self.nodes.backing_of(node, &directory).ok()?;
-        if !matches!(backing, Backing::Remote(_)) {
+        let Ok(Backing::Remote(remote)) = self.nodes.backing_of(node, &directory) else {
             return None;
-        }
+        };
         let before = ((node, home), cache.attr_if_held(now, home));
         let under_way = self.cache.later.begin(before, name, None)?;
         // A default access control list would decide its mode.
@@ -180,11 +179,11 @@ impl MountedFs {
         let (change, state) = (Arc::clone(&under_way.change), Mutex::new(state));
         let unmade = Arc::new(Unmade { ino, fh, maker: asker, change, state });
         self.unmade.insert(&unmade);
-        let (name, open) = (name.clone(), backing.new_open());
+        let (name, open) = (name.clone(), remote.new_open());
         let create =
             op::Create { parent: directory, name, open, mode, access, flags, contents: None };
         let caller = Request::of(asker).with_umask(umask).caller;
-        let making = Making { fs: Arc::clone(self), unmade, under_way, backing, caller, create };
+        let making = Making { fs: Arc::clone(self), unmade, under_way, remote, caller, create };
         Some((attr, Opened { fh, ino, file: None, keeps: Keeps::Nothing }, making.run(deferred)))
     }
 
