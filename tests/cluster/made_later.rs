@@ -59,10 +59,15 @@ fn sent(node: Node<'_>, operation: &str) -> u64 {
 fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for() {
     let cluster = cluster(2);
     let (n1, n2) = (cluster.node(1), cluster.node(2));
+    // Not stopped: to a home that is silent for long all would be sent again.
+    n2.run("mkfifo /run/mfs/go-on");
+    n2.kill_daemon();
+    n2.start_failing("apply:Create@1=hold");
+    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
     let program = "pause(); [put(n) for n in range(40)]; print('done')";
-    assert_eq!(run(&cluster, "d", program, || n2.stop()), "done");
+    assert_eq!(run(&cluster, "d", program, || {}), "done");
     assert_eq!(n2.root().join("data/d").read_dir().expect("it is there").count(), 0);
-    n2.start();
+    n2.run("echo >/run/mfs/go-on");
     assert!(has_all(n2, "/mfs/n2/data/d", 40) && has_all(n2, "/data/d", 40));
     // Python looks for modules where it stands, by an opening and a closing.
     let counts =
