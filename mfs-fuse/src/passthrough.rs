@@ -81,8 +81,7 @@ impl Passthrough {
             MOUNT_PASSTHROUGH_OPENS.add_one();
             return Some(id);
         }
-        let mount = mount_id(file)?;
-        if inner.refused.contains(&mount) {
+        if !inner.refused.is_empty() && inner.refused.contains(&mount_id(file)?) {
             return None;
         }
         match without_privileges(|| register(file)) {
@@ -94,6 +93,7 @@ impl Passthrough {
                 Some(id)
             }
             Err(error) => {
+                let mount = mount_id(file)?;
                 if inner.refused.insert(mount) {
                     tracing::info!(
                         mount,

@@ -92,7 +92,9 @@ impl OpenFile {
     pub fn attr(&self) -> Result<Attr, Errno> {
         match &self.0.body {
             Body::Barred(attr) => Ok(attr.clone()),
-            Body::File(fd) | Body::Directory(fd, _) => attr_of(&stat(fd.as_fd())?, self.0.number),
+            Body::File(fd) | Body::Directory(fd, _) => {
+                attr_of(&stat(fd.as_fd())?, self.0.number, &self.0.noatime)
+            }
         }
     }
 

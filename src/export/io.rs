@@ -1,6 +1,6 @@
 //! Reading, writing and what else is done with the data of an open file.
 
-use std::io::IoSlice;
+use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::AsFd;
 use std::time::{Duration, SystemTime};
 
@@ -68,6 +68,31 @@ impl OpenFile {
         buffer.truncate(size);
         m::SERVER_READ_BYTES.add(buffer.len() as u64);
         Ok(ReadData { data: buffer.into(), version: None })
+    }
+
+    /// The same if all of it is in memory: for a thread that must not wait (RWF_NOWAIT, preadv2(2)). `None` also where the file
+    /// system cannot tell, and for all errors.
+    pub fn read_at_once(&self, offset: u64, size: u32) -> Option<ReadData> {
+        let Body::File(fd) = &self.0.body else { return None };
+        // No file has such an offset; the last one would mean the position of the description.
+        let is_far = offset.saturating_add(size.into()) > i64::MAX.cast_unsigned();
+        if size == 0 || is_far || self.flags().contains(OpenFlags::DIRECT) {
+            return None;
+        }
+        let (mut buffer, mut length) = (vec![0; size.min(Export::MAX_IO) as usize], 0);
+        while length < buffer.len() {
+            let (rest, at) =
+                (&mut [IoSliceMut::new(&mut buffer[length..])], offset + length as u64);
+            match rustix::io::preadv2(fd, rest, at, ReadWriteFlags::NOWAIT).ok()? {
+                // Linux 5.9 and 5.10 say so before the end, too.
+                0 if at < self.length()? => return None,
+                0 => break,
+                read => length += read,
+            }
+        }
+        buffer.truncate(length);
+        m::SERVER_READ_BYTES.add(length as u64);
+        Some(ReadData { data: buffer.into(), version: None })
     }
 
     fn read_direct(&self, offset: u64, size: usize) -> Result<ReadData, Errno> {

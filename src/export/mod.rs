@@ -49,6 +49,7 @@ mod mac;
 mod mountinfo;
 mod mounts;
 mod namespace;
+mod noatime;
 mod numbers;
 mod one_go;
 mod open_file;

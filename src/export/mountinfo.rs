@@ -20,6 +20,8 @@ pub(super) struct MountLine {
     pub(super) place: PathBuf,
     /// The file system's type, with its subtype: `ext4`, `fuse.sshfs`.
     pub(super) fs_type: String,
+    /// Options of the mount: a line with others is another one.
+    options: Vec<u8>,
     /// Options of the file system itself.
     super_options: String,
 }
@@ -71,11 +73,12 @@ impl MountLine {
         let (_parent, _device) = (fields.next()?, fields.next()?);
         let root = unescape(fields.next()?);
         let place = PathBuf::from(OsString::from_vec(unescape(fields.next()?)));
+        let options = fields.next()?.to_vec();
         let mut rest = fields.skip_while(|field| *field != b"-").skip(1);
         let fs_type = String::from_utf8_lossy(&unescape(rest.next()?)).into_owned();
         let _source = rest.next()?;
         let super_options = String::from_utf8_lossy(rest.next().unwrap_or_default()).into_owned();
-        Some(Self { id, root, place, fs_type, super_options })
+        Some(Self { id, root, place, fs_type, options, super_options })
     }
 
     /// Whether a peer may go in. Not into views of the kernel, not into a mount of mfs (a tree never

@@ -23,6 +23,7 @@ use super::abilities::Abilities;
 use super::fd_budget::{FdBudget, FdSlot};
 use super::fstab;
 use super::mountinfo::{self, MountLine, PlaceKey};
+use super::noatime::NoAtime;
 use super::sys::{self, HandleUse};
 use crate::sync::Mutex;
 use crate::types::{Errno, FileKind, FileName};
@@ -52,6 +53,7 @@ pub(super) struct Mount {
     at_once: bool,
     /// Nobody is expected to unmount it while the tree is served.
     pub(super) stays: bool,
+    pub(super) noatime: NoAtime,
     /// When it was last needed, seconds since [`Mounts::began`].
     used: AtomicU64,
     _slot: Option<FdSlot>,
@@ -98,7 +100,17 @@ impl Mount {
         let key = MountKey { fs: FsKey::of(fd, &stat)?, place };
         let handles = if abilities.handles { handle_door(fd, &stat) } else { None };
         let at_once = AT_ONCE.contains(&(rustix::fs::fstatfs(fd)?.f_type as u64));
-        Ok(Self { key, id, handles, at_once, stays, used: AtomicU64::new(0), _slot: slot })
+        let (noatime, used) = Default::default();
+        let mount = Self { key, id, handles, at_once, stays, noatime, used, _slot: slot };
+        mount.look_at_options();
+        Ok(mount)
+    }
+
+    /// Not where that might have to wait, or another machine keeps the times.
+    fn look_at_options(&self) {
+        if let Some(door) = self.handles().filter(|_| self.at_once) {
+            self.noatime.look(door);
+        }
     }
 
     /// Whether what the kernel has in memory of its files is had without waiting for another machine or process.
@@ -234,6 +246,12 @@ impl Mounts {
         }
         mount.used.store(self.now(), Ordering::Relaxed);
         Some(Arc::clone(mount))
+    }
+
+    /// Something may have been mounted anew with other options.
+    pub(super) fn look_at_options(&self) {
+        let known: Vec<_> = self.known.lock().values().cloned().collect();
+        known.iter().chain([&self.root]).for_each(|mount| mount.look_at_options());
     }
 
     /// Lets go of the mounts that nothing used for so long.

@@ -14,6 +14,7 @@ use super::fd_budget::FdSlot;
 use super::held::Flocked;
 use super::impersonate::Impersonation;
 use super::mounts::{Mount, reopen};
+use super::noatime::NoAtime;
 use super::programs::{Purpose, Using};
 use super::proof::{self, Admission};
 use super::sys;
@@ -49,6 +50,8 @@ pub(super) struct Opened {
     /// Whether range locks of one owner are on its own description.
     pub(super) lent: Arc<AtomicBool>,
     pub(super) body: Body,
+    /// That of its mount.
+    pub(super) noatime: NoAtime,
     /// Its share in who runs the file and who writes it.
     _using: Option<Using>,
     _slot: FdSlot,
@@ -176,6 +179,10 @@ impl Opening<'_> {
             flocked: Mutex::new(None),
             lent: Arc::default(),
             body,
+            noatime: match node {
+                Node::File(found) => found.mount.noatime.clone(),
+                Node::Barred(_) => NoAtime::default(),
+            },
             _using: using,
             _slot: slot,
             _counted: m::SERVER_OPENS.hold(),

@@ -23,6 +23,7 @@ use super::inherited::Inherited;
 use super::kernel_lease::KernelLeases;
 use super::mountinfo::PlaceKey;
 use super::mounts::{Crossing, Mount, Mounts, stat};
+use super::noatime::NoAtime;
 use super::numbers::{Identity, Numbers};
 use super::one_go::{self, Opened};
 use super::open_index::OpenIndex;
@@ -365,7 +366,7 @@ impl Tree {
     /// The attributes of what was found.
     pub(super) fn attr(&self, node: &Node) -> Result<Attr, Errno> {
         match node {
-            Node::File(found) => attr_of(&found.stat, self.number(node)),
+            Node::File(found) => attr_of(&found.stat, self.number(node), &found.mount.noatime),
             Node::Barred(_) => Ok(Attr {
                 ino: self.number(node),
                 kind: FileKind::Directory,
@@ -382,6 +383,7 @@ impl Tree {
                 ctime: Timestamp::default(),
                 btime: None,
                 plain: false,
+                noatime: true,
             }),
         }
     }
@@ -462,7 +464,7 @@ pub(super) const CONFINED: ResolveFlags = ResolveFlags::BENEATH
 ///
 /// # Errors
 /// EIO for a kind of file that Linux does not have.
-pub(super) fn attr_of(stat: &Statx, ino: InodeNo) -> Result<Attr, Errno> {
+pub(super) fn attr_of(stat: &Statx, ino: InodeNo, noatime: &NoAtime) -> Result<Attr, Errno> {
     let time =
         |time: rustix::fs::StatxTimestamp| Timestamp { seconds: time.tv_sec, nanos: time.tv_nsec };
     let has_birth = stat.stx_mask & rustix::fs::StatxFlags::BTIME.bits() != 0;
@@ -482,5 +484,6 @@ pub(super) fn attr_of(stat: &Statx, ino: InodeNo) -> Result<Attr, Errno> {
         ctime: time(stat.stx_ctime),
         btime: has_birth.then(|| time(stat.stx_btime)),
         plain: false,
+        noatime: noatime.is_set(),
     })
 }

@@ -108,6 +108,9 @@ metrics! {
     /// Bytes of file data read for peers and mounts.
     SERVER_READ_BYTES: Counter = "mfs_server_read_bytes_total",
         Counter, Bytes, Stable, Daemon;
+    /// Readings that were answered from memory by the thread that took the request.
+    SERVER_READS_IN_PLACE: Counter = "mfs_server_reads_in_place_total",
+        Counter, Count, Stable, Daemon;
     /// Bytes of file data written for peers and mounts.
     SERVER_WRITTEN_BYTES: Counter = "mfs_server_written_bytes_total",
         Counter, Bytes, Stable, Daemon;

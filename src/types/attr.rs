@@ -63,6 +63,8 @@ pub struct Attr {
     pub btime: Option<Timestamp>,
     /// It is known to have no extended attributes, and so no access control list.
     pub plain: bool,
+    /// To read it is known not to change its time of access (`noatime` and `ro`, mount(8)).
+    pub noatime: bool,
 }
 
 /// Which data a regular file has, as far as its attributes tell: what is written changes it.

@@ -115,6 +115,7 @@ impl From<Attr> for v1::Attr {
             btime_seconds: attr.btime.map(|time| time.seconds),
             btime_nanos: attr.btime.map_or(0, |time| time.nanos),
             plain: attr.plain,
+            noatime: attr.noatime,
         }
     }
 }
@@ -143,6 +144,7 @@ impl TryFrom<v1::Attr> for Attr {
             ctime: field::timestamp("attr.ctime_nanos", attr.ctime_seconds, attr.ctime_nanos)?,
             btime,
             plain: attr.plain,
+            noatime: attr.noatime,
         })
     }
 }

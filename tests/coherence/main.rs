@@ -10,6 +10,7 @@
 // Cases are functions of this suite's own harness, which clippy does not know for tests.
 #![allow(clippy::unwrap_used)]
 
+mod access;
 mod actor;
 mod appends;
 mod attributes;
@@ -64,6 +65,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("races", races::CASES),
     ("sizes", sizes::CASES),
     ("sweeps", sweeps::CASES),
+    ("access", access::CASES),
     ("turns", turns::CASES),
 ];
 
@@ -82,7 +84,7 @@ fn main() -> ExitCode {
     let (mut trials, mut alone) = (Vec::new(), Vec::new());
     let mut names = Vec::new();
     for (about, cases) in ALL {
-        let plays_alone = matches!(*about, "messages" | "sweeps");
+        let plays_alone = matches!(*about, "messages" | "sweeps" | "access");
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {
                 let is_main = matches!(pair, Pair::Remotes | Pair::Direct | Pair::Served);

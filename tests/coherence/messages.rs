@@ -48,7 +48,7 @@ cases! {
 }
 
 /// What a mount counts of its own node's files that it uses directly.
-const DIRECT: &str = "mfs_mount_direct_operations_total";
+pub(super) const DIRECT: &str = "mfs_mount_direct_operations_total";
 
 /// A mount of its own, so that what other programs of the node do is not counted.
 #[derive(Debug)]
@@ -66,7 +66,8 @@ impl<'s> Quiet<'s> {
         Self::mount_at(two.node_of_a(), two)
     }
 
-    fn mount_at(node: Node<'s>, two: &Two<'s>) -> Self {
+    /// The same on this node.
+    pub(super) fn mount_at(node: Node<'s>, two: &Two<'s>) -> Self {
         let mount = "/mfs-quiet".to_owned();
         node.run(&format!("mkdir -p {mount} && mount -t mfs -o dfsa=1 mfs {mount}"));
         let directory = two.through(&mount).display().to_string();
@@ -87,7 +88,7 @@ impl<'s> Quiet<'s> {
     }
 
     /// Does something; by how much it raised the mount's counters of this name.
-    fn counted_by(&self, metric: &str, act: impl FnOnce()) -> BTreeMap<String, u64> {
+    pub(super) fn counted_by(&self, metric: &str, act: impl FnOnce()) -> BTreeMap<String, u64> {
         let before = self.counts(metric);
         act();
         let mut sent = self.counts(metric);

@@ -1,7 +1,9 @@
-//! Programs that go through many files of another node, as tar(1), grep(1) and rm(1) do: what the mount fetches ahead
+//! Programs that go through many files, as tar(1), grep(1) and rm(1) do: what the mount fetches ahead
 //! for them, by its own counters, and that nobody can tell.
 
-use super::messages::Quiet;
+use mfs_tests::Node;
+
+use super::messages::{DIRECT, Quiet};
 use super::stage::{Two, cases};
 
 cases! {
@@ -10,6 +12,10 @@ cases! {
         what_was_fetched_ahead_is_as_new_as_its_file,
         nothing_is_fetched_ahead_whose_time_of_access_would_tell,
         who_lists_a_tree_finds_the_next_directories_there,
+        so_does_who_lists_a_tree_of_his_own_node,
+        a_walk_by_names_through_the_own_node_lists_its_directories,
+        a_large_directory_of_the_own_node_is_remembered_after_one_look,
+        who_reads_all_over_a_file_gets_it_by_few_messages,
         what_was_read_is_removed_without_a_recall;
 }
 
@@ -59,10 +65,44 @@ fn nothing_is_fetched_ahead_whose_time_of_access_would_tell(two: &Two<'_>) {
 }
 
 fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {
+    lists_a_tree(two, two.node_of_a());
+}
+
+fn so_does_who_lists_a_tree_of_his_own_node(two: &Two<'_>) {
+    lists_a_tree(two, two.home().0);
+}
+
+fn lists_a_tree<'s>(two: &Two<'s>, node: Node<'s>) {
     at_home(two, "bash -c 'mkdir -p {1..60}/{1..5} && touch {1..60}/{1..5}/f'");
     let line = "test $(find -name f | wc -l) = 300";
-    let [fetched, used] = Quiet::mount(two).raised_by(line, PREFETCHES);
+    let [fetched, used] = Quiet::mount_at(node, two).raised_by(line, PREFETCHES);
     assert!(used > 100 && fetched <= 360, "{used} of {fetched} were used");
+}
+
+/// Else the kernel may believe none of these names, and asks for each of them each time.
+fn a_walk_by_names_through_the_own_node_lists_its_directories(two: &Two<'_>) {
+    at_home(two, "bash -c 'mkdir {1..100} && touch {1..100}/{1..8}'");
+    let quiet = Quiet::mount_at(two.home().0, two);
+    let sent = quiet.sent_by(|| drop(quiet.run("bash -c 'stat -c %s {1..100}/{1..8}'")));
+    assert!(sent["ReadDir"] > 50, "{sent:?}");
+}
+
+/// What is only looked at the kernel may not believe: the next `ls -l` would ask for each file again.
+fn a_large_directory_of_the_own_node_is_remembered_after_one_look(two: &Two<'_>) {
+    at_home(two, "seq 3000 | xargs touch");
+    let quiet = Quiet::mount_at(two.home().0, two);
+    let line = "test $(ls -l | wc -l) = 3001";
+    let directly = quiet.counted_by(DIRECT, || drop(quiet.run(line)));
+    assert!(directly.get("Lookup").is_none_or(|names| *names < 200), "{directly:?}");
+}
+
+fn who_reads_all_over_a_file_gets_it_by_few_messages(two: &Two<'_>) {
+    at_home(two, "seq -f %015.0f 0 1048575 >f");
+    let quiet = Quiet::mount(two);
+    let program = "import os; f = os.open('f', os.O_RDONLY); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_RANDOM)\n\
+        for n in range(4096): at = n * 2654435761 % 4096; assert int(os.pread(f, 15, at << 12)) == at << 8";
+    let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{program}\""))));
+    assert!(sent["Read"] < 80, "16 MiB took {sent:?}");
 }
 
 /// A recall would be a second round trip for each.

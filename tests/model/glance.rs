@@ -1,6 +1,7 @@
 //! What is said of a file at once is what is said of it after a closer look: that, each lookup and each look at attributes of this
 //! suite shows (`Lab::call`). Here is what is seen so at all.
 
+use std::io::IoSliceMut;
 use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -126,4 +127,28 @@ fn what_was_read_is_closed_at_once_unless_the_file_goes_with_it() {
     assert!(!release(2) && lab.opens.find(open_id(2)).is_some(), "it was written");
     std::fs::remove_file(lab.path("file")).unwrap();
     assert!(!release(3) && lab.opens.find(open_id(3)).is_some(), "its blocks go with it");
+}
+
+#[test]
+fn what_is_read_at_once_is_all_that_was_asked_for_or_nothing() {
+    needs_root();
+    let lab = Lab::new();
+    let bytes: Vec<u8> = (0..100_000_u32).map(|n| n as u8).collect();
+    std::fs::write(lab.path("file"), &bytes).unwrap();
+    let file = lab.walk("file").unwrap().file;
+    lab.open(&Caller::root(), &file, 1, Access::Read, OpenFlags::empty()).unwrap();
+    let open = lab.opens.find(open_id(1)).unwrap();
+    let (fd, at_once) = (open.as_fd().unwrap(), rustix::io::ReadWriteFlags::NOWAIT);
+    // Not every file system can say whether it would have to wait.
+    let can_tell = rustix::io::preadv2(fd, &mut [IoSliceMut::new(&mut [0])], 0, at_once).is_ok();
+    for (offset, size) in [(0, 4_096), (99_000, 4_096), (100_000, 1), (1 << 40, 1), (0, 128 << 10)]
+    {
+        let expected = can_tell.then(|| lab.read(1, offset, size).unwrap());
+        assert_eq!(open.read_at_once(offset, size).map(|read| read.data), expected, "at {offset}");
+    }
+    assert_eq!(open.read_at_once(u64::MAX, 1), None, "that is no offset");
+    // Its beginning alone is in memory: that must not look like its end.
+    rustix::fs::fsync(fd).unwrap();
+    rustix::fs::fadvise(fd, 65_536, None, rustix::fs::Advice::DontNeed).unwrap();
+    assert!(open.read_at_once(0, 100_000).is_none_or(|read| read.data == bytes));
 }

@@ -154,12 +154,11 @@ fn attr() -> impl Strategy<Value = Attr> {
     let what = (ino(), kind(), mode(), any::<u32>(), any::<u32>(), any::<u32>());
     let size = (any::<u64>(), any::<u64>(), any::<u32>(), any::<(u32, u32)>());
     let times = (timestamp(), timestamp(), timestamp(), option::of(timestamp()));
-    let times = (times, any::<bool>());
-    (what, size, times).prop_map(
+    (what, size, (times, any::<(bool, bool)>())).prop_map(
         |(
             (ino, kind, mode, nlink, uid, gid),
             (size, blocks, block_size, rdev),
-            ((atime, mtime, ctime, btime), plain),
+            ((atime, mtime, ctime, btime), (plain, noatime)),
         )| Attr {
             ino,
             kind,
@@ -176,6 +175,7 @@ fn attr() -> impl Strategy<Value = Attr> {
             ctime,
             btime,
             plain,
+            noatime,
         },
     )
 }

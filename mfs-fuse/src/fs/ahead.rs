@@ -98,6 +98,12 @@ impl Missed {
         self.add_names(now, FIRST)
     }
 
+    /// The next one that is missed counts for all.
+    pub(super) const fn hasten(&mut self, _: Duration) -> Option<u32> {
+        self.names = self.names.saturating_add(FIRST - 1);
+        None
+    }
+
     /// One was removed, and the home was waited for. Of a directory that does not fit into a message nobody gets the lease for
     /// which it is listed, so that is tried ever more seldom.
     pub(super) const fn add_removal(&mut self, _: Duration) -> Option<u32> {
@@ -171,7 +177,7 @@ impl MountedFs {
         ino: InodeNo,
         place: &Place,
     ) -> bool {
-        // A name of this node takes no message.
+        // A walk through this node's tree was seen where its names were looked at (`glance`).
         let is_walked = matches!(place.backing, Backing::Remote(_))
             && self.cache.node(place.node).is_walked(since_boot(), place.home);
         let add = if is_walked { Missed::add_all } else { Missed::add };

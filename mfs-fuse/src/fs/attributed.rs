@@ -17,6 +17,7 @@ use mfs::clock::since_boot;
 use mfs::types::op::Entry;
 use mfs::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeId};
 
+use super::ahead::Missed;
 use super::cache::Reached;
 use super::handle_map::Fh;
 use super::inode_map::Subject;
@@ -105,7 +106,13 @@ impl MountedFs {
         let directory = Reached { home, file: &file };
         let (entry, is_leased) = match cache.entry(since_boot(), uid, directory, name) {
             Some(entry) => (entry, true),
-            None => (self.seen(&subject, name)?, false),
+            // Who looks it up lists the directory then; the kernel would else ask for each of these again.
+            None if cache.is_listing_due(home) => return None,
+            None => {
+                let seen = self.seen(&subject, name)?;
+                cache.missed(since_boot(), home, Missed::add);
+                (seen, false)
+            }
         };
         if matches!(subject, Subject::NodeRoot(_)) {
             self.note_point(node, name, &entry);

@@ -109,8 +109,13 @@ impl MountedFs {
             _ => cache.root().map(|(_, home)| home),
         };
         // The usual way lists the directory then.
-        if home.is_some_and(|home| cache.is_listing_due(home)) {
-            return None;
+        if let Some(home) = home.filter(|_| self.nodes.local(node).is_some()) {
+            if cache.is_walked(since_boot(), home) {
+                cache.missed(since_boot(), home, Missed::hasten);
+            }
+            if cache.is_listing_due(home) {
+                return None;
+            }
         }
         let found = self.seen(&subject, name)?;
         if matches!(subject, Subject::NodeRoot(_)) {

@@ -520,13 +520,14 @@ impl MountedFs {
     }
 }
 
-/// Whether a reading changes the time of access, as file systems are mounted if nothing else is said.
+/// Whether a reading changes the time of access, as file systems are mounted if nothing else is known.
 pub(super) fn is_due(attr: &Attr) -> bool {
     const DAY: i64 = 24 * 60 * 60;
     let now = i64::try_from(mfs::clock::unix_seconds()).unwrap_or(i64::MAX);
-    attr.atime <= attr.mtime
+    let is_old = attr.atime <= attr.mtime
         || attr.atime <= attr.ctime
-        || attr.atime.seconds.saturating_add(DAY) <= now
+        || attr.atime.seconds.saturating_add(DAY) <= now;
+    is_old && !attr.noatime
 }
 
 pub(super) fn attr_of(opened: op::Opened) -> Attr {

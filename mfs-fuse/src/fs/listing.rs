@@ -112,6 +112,7 @@ impl MountedFs {
         if !matches!(open.backing, Backing::Local(_)) {
             return false;
         }
+        self.cache.node(open.node).note_miss(since_boot(), open.home);
         let request = Request::of(asker);
         match self.place(&request.origin(), open.ino, Errno::NotDir).await {
             Ok(place) => self.list_ahead(&request, open.ino, &place, Missed::add_all).await,

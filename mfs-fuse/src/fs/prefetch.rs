@@ -1,8 +1,9 @@
-//! Fetching ahead of who reads his way through a tree of another node (`cache::sweep`): the small files beside one that he has
+//! Fetching ahead of who reads his way through a tree (`cache::sweep`): the small files beside one that he has
 //! opened, and the small directories in one that he has listed. Many are asked for together, by the messages that he would have
 //! caused one after the other; what comes is remembered as if he had.
 //!
-//! Only what he may read for what its mode says, and no file whose time of access would tell that it was read.
+//! Only what he may read for what its mode says, and no file whose time of access would tell that it was read. Of the own node
+//! (dfsa=1) directories alone: no file of it is ever missed.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use mfs::clock::since_boot;
 use mfs::eager;
 use mfs::types::op::{self, DirEntry};
 use mfs::types::{Access, Attr, FileId, FileKind, InodeNo, NodeId, OpenFlags};
-use mfs::wire::{MAX_OPENED, features};
+use mfs::wire::features;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::MountedFs;
@@ -88,8 +89,8 @@ impl MountedFs {
         let (node, file, home) = self.at_home(&self.inodes.find(directory)?)?;
         let reached = Reached { home, file: &file };
         let entries = self.cache.node(node).listing(since_boot(), asker.uid, reached)?;
-        let backing = self.nodes.backing_of(node, &file).ok()?;
-        matches!(backing, Backing::Remote(_)).then_some(Listed { node, home, backing, entries })
+        let backing = self.nodes.backing_of(node, &file).ok()?.at_server()?;
+        Some(Listed { node, home, backing, entries })
     }
 
     /// As many of the entries as the use of a file there, or of the directory, has earned; of the same kind.
@@ -110,7 +111,7 @@ impl MountedFs {
             if entry.kind == used.kind
                 && let Some((file, home)) = cache.file_of(listed.home, &entry.name)
                 && let Some(attr) = cache.attr_if_held(now, home)
-                && self.is_worth_fetching(asker, listed.node, (&file, &attr), used)
+                && self.is_worth_fetching(asker, listed.node, (&file, &attr))
             {
                 wanted.push(Wanted { file, attr, _room: room });
             }
@@ -126,7 +127,6 @@ impl MountedFs {
         asker: Asker,
         node: NodeId,
         (file, attr): (&FileId, &Attr),
-        used: &Attr,
     ) -> bool {
         let (cache, now, home) = (self.cache.node(node), since_boot(), attr.ino);
         if !is_allowed(attr, asker, false) {
@@ -138,10 +138,7 @@ impl MountedFs {
                 && is_allowed(attr, asker, true)
                 && cache.listing(now, asker.uid, Reached { home, file }).is_none();
         }
-        // What is due to get a new one still, although it has been read, lies where that time is not kept (`noatime`).
-        let is_unkept = (1..=u64::from(MAX_OPENED)).contains(&used.size) && is_due(used);
-        cache.opens_briefly(now, home, |attr| is_unkept || !is_due(attr))
-            && cache.reading(now, home).is_none()
+        cache.opens_briefly(now, home, |attr| !is_due(attr)) && cache.reading(now, home).is_none()
     }
 
     /// Without effect if it fails: then who wants it asks for it.

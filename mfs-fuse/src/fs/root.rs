@@ -80,6 +80,7 @@ impl MountedFs {
             ctime: self.mounted_at,
             btime: None,
             plain: false,
+            noatime: false,
         };
         match subject {
             Subject::Top => {

@@ -1,6 +1,7 @@
 //! Fetching more of a file than a reading asks for, where it is read piece by piece: what comes next, or a stretch of
 //! it that is read here and there, takes one message then. What is fetched is remembered as what was read is.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use mfs::clock::since_boot;
@@ -8,7 +9,7 @@ use mfs::types::op;
 
 use super::MountedFs;
 use super::backing::Backing;
-use super::cache::{Fetch, First, STRETCH};
+use super::cache::{First, STRETCH};
 use super::handle_map::Handle;
 use super::process::Asker;
 
@@ -42,14 +43,24 @@ impl MountedFs {
                 // Whoever asked is not waited for, and may be gone before it is there.
                 let nobody = Asker { tid: 0, ..asker };
                 let (fs, handle) = (Arc::clone(self), Arc::clone(handle));
-                tokio::spawn(async move { fs.fetch_stretch(&handle, nobody, fetch).await });
+                tokio::spawn(async move {
+                    fs.fetch_bytes(&handle, nobody, fetch.range.clone()).await;
+                    drop(fetch);
+                });
             }
             match plan.first {
                 First::Nothing => break,
+                // Its home need not lease again what is leased, and so answers sooner.
+                First::Itself if pages && self.cache.pages.is_leased((open.node, open.home)) => {
+                    self.fetch_bytes(handle, asker, offset..offset.saturating_add(size.into()))
+                        .await;
+                    return true;
+                }
+                First::Itself => break,
                 First::Wait(mut over) => {
                     let _ = over.changed().await; // dropped: it is over
                 }
-                First::Fetch(fetch) => self.fetch_stretch(handle, asker, fetch).await,
+                First::Fetch(fetch) => self.fetch_bytes(handle, asker, fetch.range.clone()).await,
             }
             is_fetched = true;
         }
@@ -57,12 +68,12 @@ impl MountedFs {
     }
 
     /// Fetches bytes of an open file to be remembered. Without effect if that fails: then who wants them reads them.
-    async fn fetch_stretch(&self, handle: &Handle, asker: Asker, fetch: Fetch) {
+    async fn fetch_bytes(&self, handle: &Handle, asker: Asker, range: Range<u64>) {
         let Some(open) = handle.as_open() else { return };
         let cache = self.cache.node(open.node);
         let Some(stamp) = cache.reading(since_boot(), open.home) else { return };
         let Ok(number) = open.bring_home(asker).await else { return };
-        let (offset, length) = (fetch.range.start, fetch.range.end - fetch.range.start);
+        let (offset, length) = (range.start, range.end - range.start);
         let size = u32::try_from(length).unwrap_or(u32::MAX);
         let read = op::Read { open: number, offset, size, pages: false };
         if let Ok(read) = open.backing.call(&open.origin(asker), read).await {

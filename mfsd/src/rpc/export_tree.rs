@@ -13,7 +13,7 @@ use mfs::export::{
 };
 use mfs::telemetry::metrics as m;
 use mfs::types::op::{
-    Create, Entry, LockFamily, Open, Opened, Operation, Outcome, SetLock, TakenLock,
+    Create, Entry, LockFamily, Open, Opened, Operation, Outcome, ReadData, SetLock, TakenLock,
 };
 use mfs::types::{
     Access, Attr, Caller, DataVersion, Errno, FileId, FileKind, FileName, InodeNo, NodeId, OpenId,
@@ -259,6 +259,10 @@ impl Tree for ExportTree {
         // One byte more would show that it has grown.
         let read = open.read(0, u32::try_from(length).ok()?.saturating_add(1)).ok()?;
         (read.data.len() as u64 == length).then_some(read.data)
+    }
+
+    fn read_at_once(open: &OpenFile, offset: u64, size: u32) -> Option<ReadData> {
+        open.read_at_once(offset, size)
     }
 
     fn version_of(open: &OpenFile) -> Result<DataVersion, Errno> {

@@ -245,6 +245,7 @@ fn attr(file: &FakeFile) -> Attr {
         ctime: time,
         btime: None,
         plain: false,
+        noatime: false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The server of the file service (proto/mfs/v1/file.proto, docs/PROTOCOL.md).
 //!
-//! A stream is read by one task; each request becomes a job on a thread that may block, and its answer
+//! A stream is read by one task; each request but a small reading becomes a job on a thread that may block, and its answer
 //! goes from there to the transport. Sessions own open files, locks and the replies of once-only requests;
 //! the tree itself is `mfs::export`. Not here: who a peer is (`crate::peer`), and what an operation does.
 //!

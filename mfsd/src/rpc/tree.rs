@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::export::{Interest, LocalChanges, LocalUse, LockRecord, OnDelegations, OnWriters};
-use mfs::types::op::{Create, Entry, Open, Opened, Operation, Outcome, SetLock, TakenLock};
+use mfs::types::op::{
+    Create, Entry, Open, Opened, Operation, Outcome, ReadData, SetLock, TakenLock,
+};
 use mfs::types::{
     Access, Attr, Caller, DataVersion, Errno, FileId, FileKind, FileName, InodeNo, NodeId, OpenId,
     OpenProof,
@@ -47,7 +49,7 @@ impl Guard {
 }
 
 /// A tree that executes operations; `mfs::export` in the daemon, something simpler in tests. All but
-/// `vouch`, `spawn`, `number_of`, `covers` and `is_watchable` may block.
+/// `vouch`, `spawn`, `number_of`, `read_at_once`, `covers` and `is_watchable` may block.
 pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// An open file. A clone is the same one; with the last one dropped it is closed.
     type Open: Clone + Send + Sync + 'static;
@@ -218,6 +220,11 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
 
     /// All that is in an open file, if that is no more than so many bytes; read as if its opener did.
     fn contents_of(open: &Self::Open, most: u32) -> Option<Bytes>;
+
+    /// What a reading gives, if that takes no waiting.
+    fn read_at_once(_open: &Self::Open, _offset: u64, _size: u32) -> Option<ReadData> {
+        None
+    }
 
     /// Which data an open file has.
     fn version_of(open: &Self::Open) -> Result<DataVersion, Errno>;

@@ -84,6 +84,7 @@ pub(crate) fn entry(name: &str) -> Entry {
         ctime: time,
         btime: None,
         plain: false,
+        noatime: false,
     };
     Entry { file: file(name), attr }
 }

@@ -308,7 +308,11 @@ impl Export {
     /// What was changed locally since the last call, and by the process `direct` (0: none) apart from that. Does not wait.
     pub fn local_changes(&self, direct: u32) -> LocalChanges {
         let look = |watcher: &Arc<Watcher>| watcher.look(&self.tree.numbers, direct);
-        self.tree.watch.0.get().map(look).unwrap_or_default()
+        let changes = self.tree.watch.0.get().map(look).unwrap_or_default();
+        if changes.anything {
+            self.tree.mounts.look_at_options();
+        }
+        changes
     }
 
     /// Begins to notice local changes, if this kernel lets it: has `wake` called whenever there are some to

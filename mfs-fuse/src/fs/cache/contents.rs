@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 
-use super::pattern::{Pattern, Plan, STRETCH};
+use super::pattern::{Extent, Pattern, Plan, STRETCH};
 
 /// About what a piece takes beside its bytes.
 const PIECE_BYTES: usize = 96;
@@ -45,15 +45,17 @@ impl Contents {
         if is_due { None } else { self.find(offset, size) }
     }
 
-    /// What is to be fetched before a reading is answered, and besides.
-    pub(super) fn plan(&mut self, offset: u64, size: usize) -> Plan {
+    /// What is to be fetched before a reading is answered, and besides; contents have `room` bytes.
+    pub(super) fn plan(&mut self, offset: u64, size: usize, room: usize) -> Plan {
         let stop = self.end.min(offset.saturating_add(size as u64));
         let mut at = offset;
         while at < stop {
             let next = stop.min((at / STRETCH + 1) * STRETCH);
             if self.find(at, (next - at) as usize).is_none() {
                 let follows = at > 0 && self.find(at - 1, 1).is_some();
-                return self.pattern.missed(at, follows, self.end, |at| self.pieces.has(at));
+                // Other files want some, too.
+                let extent = Extent { end: self.end, fits: self.end <= room as u64 / 2 };
+                return self.pattern.missed(at, follows, extent, |at| self.pieces.has(at));
             }
             at = next;
         }
@@ -200,12 +202,21 @@ mod tests {
 
     /// Reads like a program: what is not known takes a message, and what is to be fetched is. How many messages.
     fn read(contents: &mut Contents, readings: impl Iterator<Item = u64>, size: usize) -> usize {
+        read_within(contents, readings, size, ROOM)
+    }
+
+    fn read_within(
+        contents: &mut Contents,
+        readings: impl Iterator<Item = u64>,
+        size: usize,
+        room: usize,
+    ) -> usize {
         let mut messages = 0;
         for at in readings {
             if contents.read(at, size).is_some() {
                 continue;
             }
-            let plan = contents.plan(at, size);
+            let plan = contents.plan(at, size, room);
             for fetch in plan.first.into_fetch().into_iter().chain(plan.ahead) {
                 let zeros = vec![0; (fetch.range.end - fetch.range.start) as usize];
                 contents.add(fetch.range.start, &zeros.into(), usize::MAX);
@@ -242,5 +253,18 @@ mod tests {
         let seldom = (0..1_000).map(|n| n * 7_777_777_777 % (1 << 40));
         assert_eq!(read(&mut sparse, seldom, 4 << 10), 1_000);
         assert!(sparse.bytes <= 1_000 * (4 << 10), "nothing is fetched in vain");
+    }
+
+    #[test]
+    fn a_file_that_is_read_all_over_is_fetched_soon_and_once_if_there_is_room() {
+        let length = 16 * STRETCH;
+        let blocks = || (0..length / 4_096).map(|n| n * 2_654_435_761 % (length / 4_096) * 4_096);
+        let messages = read_within(&mut Contents::new(length), blocks(), 4 << 10, 4 * ROOM);
+        assert!(messages <= 16 * 3 + 2, "{messages}");
+        let messages = read_within(&mut Contents::new(length), blocks(), 4 << 10, 3 * ROOM);
+        assert!(messages > 16 * 6, "{messages}");
+        let mut few = Contents::new(length);
+        assert_eq!(read_within(&mut few, blocks().take(30), 4 << 10, 4 * ROOM), 30);
+        assert_eq!(few.bytes, 30 * (4 << 10), "nothing is fetched in vain");
     }
 }

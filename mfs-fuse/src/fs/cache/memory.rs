@@ -177,8 +177,14 @@ impl Memory {
     }
 
     /// What is to be fetched for a reading of a file that may be read from memory.
-    pub(super) fn plan(&mut self, ino: InodeNo, offset: u64, size: usize) -> Option<Plan> {
-        Some(self.get(ino)?.contents.as_mut()?.plan(offset, size))
+    pub(super) fn plan(
+        &mut self,
+        ino: InodeNo,
+        offset: u64,
+        size: usize,
+        room: usize,
+    ) -> Option<Plan> {
+        Some(self.get(ino)?.contents.as_mut()?.plan(offset, size, room))
     }
 
     pub(super) fn target(&mut self, ino: InodeNo) -> Option<Bytes> {

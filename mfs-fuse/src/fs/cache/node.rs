@@ -464,7 +464,8 @@ impl NodeCache {
         ino: InodeNo,
         (offset, size): (u64, usize),
     ) -> Option<Plan> {
-        self.known(now, (ino, Leases::HANDLE), |memory| memory.plan(ino, offset, size))
+        let room = self.room.load(Relaxed);
+        self.known(now, (ino, Leases::HANDLE), |memory| memory.plan(ino, offset, size, room))
     }
 
     /// To be taken before a file is read that is remembered, if what comes is to be remembered, too: it is,

@@ -2,6 +2,7 @@
 //!
 //! A file is fetched in stretches. Who reads on gets the rest of a stretch by one message, and the next ones before
 //! they are asked for; who reads here and there, all of a stretch when several readings of it took a message each.
+//! Who has read all over a file is taken to go on with that: each of his readings that is missed brings several stretches.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -20,6 +21,13 @@ const FOLLOWING: u32 = 4;
 /// How many stretches are fetched ahead of who reads on.
 const AHEAD: u64 = 2;
 
+/// A file is read all over when so many readings for each of its stretches took a message: together they have cost about
+/// an eighth of what the file does.
+const ALL_OVER: u64 = 2;
+
+/// Among so many stretches those are looked for that are fetched beside one that is missed.
+const NEAR: u64 = 64;
+
 /// Of so many stretches it is remembered how often they were read; then it begins anew.
 const MANY: usize = 65_536;
 
@@ -31,6 +39,19 @@ pub(super) struct Pattern {
     under_way: HashMap<u64, watch::Receiver<()>>,
     /// When a reading gets as far as this, more is to be fetched.
     due: Option<u64>,
+    /// How many readings here and there took a message.
+    scattered: u64,
+    /// How many stretches those have earned: the file once, also if what comes is forgotten again.
+    earned: u64,
+}
+
+/// The file that is read.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    /// Where it ends.
+    pub end: u64,
+    /// There is room for all of it.
+    pub fits: bool,
 }
 
 /// What is to be done for a reading.
@@ -45,8 +66,10 @@ pub(in crate::fs) struct Plan {
 /// What comes before a reading.
 #[derive(Debug)]
 pub(in crate::fs) enum First {
-    /// Nothing: it is known, or read by itself.
+    /// Nothing: it is known.
     Nothing,
+    /// It is read by itself.
+    Itself,
     /// Somebody else fetches it; over when that is.
     Wait(watch::Receiver<()>),
     /// It is fetched with more.
@@ -82,12 +105,15 @@ impl Pattern {
         &mut self,
         at: u64,
         follows: bool,
-        end: u64,
+        Extent { end, fits }: Extent,
         knows: impl Fn(u64) -> bool,
     ) -> Plan {
         let stretch = at / STRETCH;
         if let Some(over) = self.is_under_way(stretch) {
             return Plan { first: First::Wait(over), ahead: Vec::new() };
+        }
+        if !follows && fits && self.is_all_over(end) {
+            return self.fetch_near(stretch, end, knows);
         }
         if self.missed.len() >= MANY {
             self.missed.clear();
@@ -96,12 +122,39 @@ impl Pattern {
         *weight += if follows { FOLLOWING } else { 1 };
         let begins = at == stretch * STRETCH;
         if *weight < WORTH && !(follows && begins) {
-            return Plan { first: First::Nothing, ahead: Vec::new() };
+            return Plan { first: First::Itself, ahead: Vec::new() };
         }
         self.missed.remove(&stretch);
         let from = if follows { at } else { stretch * STRETCH };
         let first = First::Fetch(self.fetch(stretch, from, end));
         let ahead = if follows { self.go_ahead(stretch, end, knows) } else { Vec::new() };
+        Plan { first, ahead }
+    }
+
+    /// One more reading here and there is missed. Whether the file is read all over.
+    fn is_all_over(&mut self, end: u64) -> bool {
+        let stretches = end.div_ceil(STRETCH);
+        self.scattered += u64::from(self.earned == 0);
+        if self.scattered >= (ALL_OVER * stretches).max(WORTH.into()) {
+            (self.scattered, self.earned) = (0, stretches);
+        }
+        self.earned > 0
+    }
+
+    /// Fetches a stretch, and others that are not known, so that the wire is busy while the first is used.
+    fn fetch_near(&mut self, stretch: u64, end: u64, knows: impl Fn(u64) -> bool) -> Plan {
+        let first = First::Fetch(self.fetch(stretch, stretch * STRETCH, end));
+        let stretches = end.div_ceil(STRETCH);
+        let mut ahead = Vec::new();
+        for other in (1..NEAR.min(stretches)).map(|step| (stretch + step) % stretches) {
+            if ahead.len() as u64 == AHEAD {
+                break;
+            }
+            if !knows(other * STRETCH) && self.is_under_way(other).is_none() {
+                ahead.push(self.fetch(other, other * STRETCH, end));
+            }
+        }
+        self.earned = self.earned.saturating_sub(1 + ahead.len() as u64);
         Plan { first, ahead }
     }
 
@@ -143,7 +196,7 @@ impl First {
     pub(super) fn into_fetch(self) -> Option<Fetch> {
         match self {
             Self::Fetch(fetch) => Some(fetch),
-            Self::Nothing | Self::Wait(_) => None,
+            Self::Nothing | Self::Itself | Self::Wait(_) => None,
         }
     }
 }

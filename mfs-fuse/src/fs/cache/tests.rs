@@ -62,6 +62,7 @@ fn entry(number: u64, size: u64) -> Entry {
         ctime: time,
         btime: None,
         plain: false,
+        noatime: false,
     };
     Entry { file, attr }
 }

@@ -182,6 +182,7 @@ mod tests {
             ctime: Timestamp::default(),
             btime: None,
             plain: true,
+            noatime: false,
         };
         let nothing = SetAttr::default();
         let time = Some(SetTime::To(Timestamp::default()));

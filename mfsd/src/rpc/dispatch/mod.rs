@@ -5,6 +5,7 @@ mod entering;
 mod filling;
 mod lines;
 mod locking;
+mod reading;
 mod releasing;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -153,7 +154,7 @@ impl<T: Tree> Dispatch<T> {
             brief,
             head: None,
         };
-        let is_submitted = job.line_up();
+        let is_submitted = job.unless_read_in_place().is_some_and(Job::line_up);
         self.close_meanwhile(session, releases && !is_submitted);
     }
 
