@@ -31,7 +31,7 @@ seed ?= 1
 minutes ?= 30
 moves ?= 10
 
-.PHONY: all bench demo test check fmt clippy doc tidy soak stress install uninstall clean
+.PHONY: all bench bench-parts demo test check fmt clippy doc tidy soak stress install uninstall clean
 
 all:
 	@scripts/preflight build
@@ -57,7 +57,7 @@ fmt:
 	cargo fmt --all --check
 
 clippy:
-	cargo clippy --locked --workspace --all-targets --features mfs-init/program -- -D warnings
+	cargo clippy --locked --workspace --all-targets --features mfs-init/program,mfs-tests/parts -- -D warnings
 
 doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
@@ -75,6 +75,10 @@ bench:
 	@scripts/bench-profile
 	@scripts/bench-scale
 	@scripts/bench-jobs
+	@$(MAKE) --no-print-directory bench-parts
+
+bench-parts:
+	cargo bench --locked --workspace --features mfs-tests/parts --bench parts
 
 stress:
 	@scripts/preflight test
