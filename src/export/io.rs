@@ -84,8 +84,6 @@ impl OpenFile {
             let (rest, at) =
                 (&mut [IoSliceMut::new(&mut buffer[length..])], offset + length as u64);
             match rustix::io::preadv2(fd, rest, at, ReadWriteFlags::NOWAIT).ok()? {
-                // Linux 5.9 and 5.10 say so before the end, too.
-                0 if at < self.length()? => return None,
                 0 => break,
                 read => length += read,
             }
