@@ -40,6 +40,8 @@ pub enum Point {
     Received,
     /// A mount has forgotten what a recall asks for, and has not said so.
     Recalled,
+    /// A mount has found where a name leads to, and has not told the kernel.
+    Found,
     /// A mount is about to have the kernel drop pages.
     Drop,
     /// The home of a job that moves is about to tell the new node to let it go.
@@ -133,7 +135,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -145,6 +147,7 @@ impl Point {
         Self::Sent,
         Self::Received,
         Self::Recalled,
+        Self::Found,
         Self::Drop,
         Self::LetGo,
     ];
@@ -169,6 +172,7 @@ impl fmt::Display for Point {
             Self::Sent => "sent",
             Self::Received => "received",
             Self::Recalled => "recalled",
+            Self::Found => "found",
             Self::Drop => "drop",
             Self::LetGo => "let-go",
         })

@@ -35,7 +35,7 @@ pub(super) enum FileRef {
 
 /// Makes and checks the ids of one export.
 #[derive(Debug)]
-pub(super) struct Seal {
+pub struct Seal {
     key: MacKey,
     export: ExportId,
 }
@@ -108,6 +108,11 @@ impl Seal {
             .map_err(|_| Errno::Stale)?;
         // Only now is it certain that the rest was written by `seal`.
         self.read(body).ok_or(Errno::Stale)
+    }
+
+    /// Whether this id was given out with this seal.
+    pub fn has_sealed(&self, id: &FileId) -> bool {
+        self.unseal(id).is_ok()
     }
 
     fn read(&self, body: &[u8]) -> Option<FileRef> {

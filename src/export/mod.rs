@@ -74,6 +74,7 @@ pub use apart::name_of_copy;
 pub use delegation::{Delegation, OnDelegations};
 pub use execute::{OpenMap, Opens};
 pub use fd_budget::{FdBudget, FdSlot};
+pub use file_id::Seal;
 pub use held::LockRecord;
 pub use hidden::inode_key;
 pub use kernel_lease::{KernelLease, OnWriters};
@@ -88,7 +89,7 @@ pub use tenant::Tenant;
 pub use watch::{Changed, Interest, LocalChanges, Used, Watched};
 
 use awaited::Awaited;
-use file_id::{FileRef, Seal};
+use file_id::FileRef;
 use hidden::{Hidden, Reached};
 use inherited::Inherited;
 use kernel_lease::KernelLeases;
@@ -233,7 +234,7 @@ impl Export {
         let hidden = Hidden::new(settings.hidden_dirs.clone(), settings.hidden_paths.clone())
             .map_err(|errno| ExportError::Hidden { paths: settings.hidden_dirs.clone(), errno })?;
         let tree = Tree {
-            seal: settings.seal(&keys.seal),
+            seal: Arc::new(settings.seal(&keys.seal)),
             numbers: Numbers::new(&keys.inode_numbers, home),
             pinned: Pinned::new(&budget),
             opens: OpenIndex::default(),
@@ -292,6 +293,11 @@ impl Export {
     /// id. Not so where a file system has no handles: such a file is known by this process's table alone.
     pub fn is_known_elsewhere(&self, file: &FileId) -> bool {
         matches!(self.tree.seal.unseal(file), Ok(FileRef::Handle(..) | FileRef::Barred(_)))
+    }
+
+    /// What tells the ids of this export from others, also when it is closed.
+    pub fn seal(&self) -> Arc<Seal> {
+        Arc::clone(&self.tree.seal)
     }
 
     /// Whether a file must not be kept open for long, since somebody may want to unmount its file system: that is mounted

@@ -38,7 +38,7 @@ use crate::types::{Attr, Caller, Errno, FileId, FileKind, FileName, InodeNo, Tim
 /// What all operations of one export share.
 #[derive(Debug)]
 pub(super) struct Tree {
-    pub(super) seal: Seal,
+    pub(super) seal: Arc<Seal>,
     pub(super) numbers: Numbers,
     pub(super) mounts: Mounts,
     pub(super) hidden: Hidden,

@@ -219,3 +219,23 @@ fn who_works_in_a_tree_does_not_notice_that_its_mfsd_has_new_settings() {
         assert!(child.wait().expect("it is a child").success());
     }
 }
+
+/// The direct access answers without mfsd, so also while that comes back with other ids.
+#[test]
+fn a_directory_that_was_found_just_before_new_settings_takes_names() {
+    let cluster = with_consent();
+    let n2 = cluster.node(2);
+    n2.run("mkdir -p /etc/mfs /data/e && mkfifo /run/mfs/go-on");
+    n2.run("umount /mfs && MFS_FAIL=found@2=hold mount /mfs");
+    let late = ["-C", "/mfs/n2/data/d", "mkdir", "late"];
+    let mut late = n2.command("env").args(late).spawn().expect("mfs lab exec starts");
+    eventually("it is found by its old id", Duration::from_secs(60), || {
+        n2.run("cat /run/mfs/mfs-fuse.log").contains("fail point found")
+    });
+    n2.run("printf '[export]\nhidden = [\"/data/hidden\"]\n' >/etc/mfs/mfsd.toml");
+    n2.kill_daemon();
+    n2.start();
+    n2.run("mkdir /mfs/n2/data/e/x && echo >/run/mfs/go-on");
+    assert!(late.wait().expect("it is a child").success());
+    assert_eq!(n2.run("ls /data/d"), "late");
+}

@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mfs::clock::since_boot;
+use mfs::failpoint::{self, Point};
 use mfs::sync::Mutex;
 use mfs::types::op::Entry;
 use mfs::types::{Attr, FileKind, FileName, InodeNo, NodeId};
@@ -199,6 +200,7 @@ impl MountedFs {
         node: NodeId,
         entry: Entry,
     ) -> Attr {
+        failpoint::reach(Point::Found, || "Lookup");
         if entry.attr.kind == FileKind::Socket {
             self.bound.saw(parent, name);
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use mfs::export::Seal;
 use mfs::membership::View;
 use mfs::sync::Mutex;
 use mfs::types::op::Entry;
@@ -22,6 +23,8 @@ use super::backing::{Backing, Origin};
 pub struct Nodes {
     view: ArcSwapOption<View>,
     ways: ArcSwapOption<Ways>,
+    /// Of the last direct access, whose answers may be on their way when it is left.
+    seal: ArcSwapOption<(NodeId, Arc<Seal>)>,
     roots: Mutex<HashMap<NodeId, Root>>,
 }
 
@@ -61,6 +64,9 @@ impl Nodes {
 
     /// Takes other ways to the nodes; opens made the old way stay with it.
     pub fn set_ways(&self, ways: Ways) {
+        if let Some((me, local)) = &ways.local {
+            self.seal.store(Some(Arc::new((*me, local.export().seal()))));
+        }
         self.ways.store(Some(Arc::new(ways)));
     }
 
@@ -74,6 +80,13 @@ impl Nodes {
         {
             self.set_ways(Ways { remote: ways.remote.clone(), local: None });
         }
+    }
+
+    /// The seal of the ids that a direct access has given, if the node's mfsd, which has this root, does not know them.
+    pub fn former_seal(&self, node: NodeId, root: &FileId) -> Option<Arc<Seal>> {
+        let last = self.seal.load();
+        let (me, seal) = last.as_deref()?;
+        (*me == node && !seal.has_sealed(root)).then(|| Arc::clone(seal))
     }
 
     /// Says goodbye to all nodes.

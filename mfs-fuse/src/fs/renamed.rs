@@ -21,9 +21,9 @@ impl MountedFs {
     /// A node has a root of another id than before, and so has everything below it. To be called before anything is
     /// asked for in its new session.
     pub(super) fn has_other_ids(&self, node: NodeId, root: &FileId) {
-        self.inodes.outdate(node);
-        self.look_again(node);
         self.nodes.leave_direct(node, root);
+        self.inodes.outdate(node, self.nodes.former_seal(node, root));
+        self.look_again(node);
     }
 
     /// The id of a file by which its home knows it, as far as it can be found.

@@ -11,15 +11,17 @@
 //!
 //! The kernel may know millions of files, so an entry is small, and shares nothing with the message that it came in.
 //!
-//! Lock order: `InodeMap::inner` is a leaf; nothing is called while it is held.
+//! Lock order: `InodeMap::inner` is a leaf; nothing that waits is called while it is held.
 
+mod outdated;
 mod unmade;
 
+use std::collections::HashMap;
 use std::collections::hash_map::{Entry, RandomState};
-use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 
+use mfs::export::Seal;
 use mfs::sync::Mutex;
 use mfs::telemetry::instruments::Held;
 use mfs::telemetry::metrics::MOUNT_INODES;
@@ -70,8 +72,8 @@ struct Inner {
     by_place: HashMap<(InodeNo, FileName), InodeNo>,
     /// Numbers that programs see of subjects with other ones, and of how many.
     shown_of_others: HashMap<InodeNo, usize>,
-    /// Nodes that have named their files by other ids before.
-    outdated: HashSet<NodeId>,
+    /// Nodes that have named their files by other ids before, and the seal of those, where it is known.
+    outdated: HashMap<NodeId, Option<Arc<Seal>>>,
     is_unmounted: bool,
     /// The last number that was given where many were taken.
     spare: Option<InodeNo>,
@@ -142,9 +144,10 @@ impl InodeMap {
     pub fn admit(&self, subject: &Subject, wanted: InodeNo) -> InodeNo {
         let mut inner = self.inner.lock();
         if let Some(&number) = inner.by_subject.get(subject) {
+            let is_old = inner.is_former(subject);
             if let Some(known) = inner.by_number.get_mut(&number) {
                 known.lookups += 1;
-                known.is_old = false;
+                known.is_old = is_old;
             }
             return number;
         }
@@ -161,36 +164,6 @@ impl InodeMap {
         number
     }
 
-    /// A node names all of its files by other ids from now on.
-    pub fn outdate(&self, node: NodeId) {
-        let mut inner = self.inner.lock();
-        inner.outdated.insert(node);
-        for known in inner.by_number.values_mut() {
-            known.is_old |=
-                matches!(&*known.subject, Subject::File { node: home, .. } if *home == node);
-        }
-    }
-
-    /// Whether a file has another id by now, which is not known.
-    pub fn is_old(&self, number: InodeNo) -> bool {
-        self.inner.lock().by_number.get(&number).is_some_and(|known| known.is_old)
-    }
-
-    /// Where the kernel has a directory whose id is old.
-    pub fn old_place(&self, number: InodeNo) -> Option<(InodeNo, FileName)> {
-        let inner = self.inner.lock();
-        inner.by_number.get(&number).filter(|known| known.is_old)?.place.as_deref().cloned()
-    }
-
-    /// The home of a file names it so by now.
-    pub fn renew(&self, number: InodeNo, file: FileId) {
-        let mut inner = self.inner.lock();
-        let subject = inner.by_number.get(&number).map(|known| &*known.subject);
-        if let Some(&Subject::File { node, home, .. }) = subject {
-            inner.renew(number, &Subject::File { node, file, home });
-        }
-    }
-
     /// What the kernel has by a number is another file from now on, unless it has that already.
     pub fn replace(&self, before: &Subject, after: &Subject) {
         let mut inner = self.inner.lock();
@@ -199,18 +172,6 @@ impl InodeMap {
         {
             inner.renew(number, after);
         }
-    }
-
-    /// Whether the kernel has a file that its home names so; always, of a node that has never named its files otherwise.
-    pub fn is_current(&self, subject: &Subject) -> bool {
-        let inner = self.inner.lock();
-        if let Subject::File { node, .. } = subject
-            && !inner.outdated.contains(node)
-        {
-            return true;
-        }
-        let known = inner.by_subject.get(subject).and_then(|number| inner.by_number.get(number));
-        known.is_some_and(|known| !known.is_old)
     }
 
     /// Counts a lookup of `subject` under a number that it has beside its own, for this time only.
@@ -390,22 +351,11 @@ impl Known {
 // === impl Inner ===
 
 impl Inner {
-    /// The number of a file that has another id by now. None, if its home shows it at several places: which of them this is
-    /// cannot be said.
-    fn old_number(&self, subject: &Subject, wanted: InodeNo) -> Option<InodeNo> {
-        let is_old = |number: &InodeNo| {
-            let known = self.by_number.get(number);
-            known.is_some_and(|known| known.is_old && known.subject.is_same_file(subject))
-        };
-        let mut old = near(wanted).filter(is_old);
-        let first = old.next()?;
-        old.next().is_none().then_some(first)
-    }
-
     fn renew(&mut self, number: InodeNo, subject: &Subject) {
+        let is_old = self.is_former(subject);
         let Some(known) = self.by_number.get_mut(&number) else { return };
         let subject = subject.detached();
-        known.is_old = false;
+        known.is_old = is_old;
         let before = std::mem::replace(&mut known.subject, Arc::clone(&subject));
         if self.by_subject.get(&before) == Some(&number) {
             self.by_subject.remove(&before);
@@ -428,7 +378,8 @@ impl Inner {
         if shown != number {
             *self.shown_of_others.entry(shown).or_default() += 1;
         }
-        self.by_number.insert(number, Known::new(Arc::clone(subject), shown));
+        let is_old = self.is_former(subject);
+        self.by_number.insert(number, Known { is_old, ..Known::new(Arc::clone(subject), shown) });
         number
     }
 

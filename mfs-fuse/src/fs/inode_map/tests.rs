@@ -105,9 +105,9 @@ fn a_file_that_has_another_id_keeps_its_number() {
     assert_eq!(map.admit(&file(b"a"), number(50)), number(50));
     map.place(number(50), number(2), &name);
     assert_eq!(map.old_place(number(50)), None);
-    map.outdate(NodeId::from_digest([8; 32]));
+    map.outdate(NodeId::from_digest([8; 32]), None);
     assert!(map.is_current(&file(b"a")), "that is another node");
-    map.outdate(NodeId::from_digest([7; 32]));
+    map.outdate(NodeId::from_digest([7; 32]), None);
     assert!(!map.is_current(&file(b"a")));
     assert_eq!(map.old_place(number(50)), Some((number(2), name)));
     assert_eq!(map.admit(&file(b"b"), number(50)), number(50));
