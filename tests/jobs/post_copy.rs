@@ -298,6 +298,11 @@ fn memory_follows_although_the_home_begins_anew() {
 
 #[test]
 fn a_child_never_sees_other_memory_when_the_rest_does_not_come() {
+    assert!((0..3).any(|_| child_waits_for_the_rest()), "all had come before there was a child");
+}
+
+/// `false` if there was no rest any more: the child needs some of the memory itself, so that cannot be held up until it is there.
+fn child_waits_for_the_rest() -> bool {
     let cluster = Setup::nodes(3).up();
     let (n1, n3) = (cluster.node(1), cluster.node(3));
     let job = begin_parent(&cluster);
@@ -306,16 +311,23 @@ fn a_child_never_sees_other_memory_when_the_rest_does_not_come() {
     eventually("it has a child", LONG, || n1.path("/data/child").exists());
     // A process beside whoever keeps the job holds what it waits through, of the child, too; then nobody ends the job for a
     // while.
-    n3.run(
+    let said = n3.run(
         "keeper=$(pgrep -f 'mfs-init kee[p]'); pager=$(pgrep -f 'criu lazy-page[s]')
          holder=$(pgrep -f 'mfs-init hol[d]'); held() { ls -l /proc/$1/fd | grep -c userfaultfd; }
          for _ in $(seq 500); do
+           pgrep -f 'criu lazy-page[s]' >/dev/null || { echo over; exit; }
            [ $(held $holder) = $(held $pager) ] && [ $(held $pager) -ge 2 ] && break; sleep 0.01
          done
          [ $(held $holder) -ge 2 ]
          kill -STOP $keeper; kill -KILL $pager",
     );
     n1.run("touch /data/look; sleep 1");
+    if said == "over" {
+        assert!(migrate.wait_with_output().expect("it was started").status.success());
+        let output = job.end();
+        assert_eq!((text(&output.stdout), output.status.code()), (String::new(), Some(9)));
+        return false;
+    }
     let left = n3.run("pgrep -c -x python3");
     n3.run("kill -CONT $(pgrep -f 'mfs-init kee[p]')");
     assert_eq!(left, "2", "the child waits, too");
@@ -323,6 +335,7 @@ fn a_child_never_sees_other_memory_when_the_rest_does_not_come() {
     assert!(text(&told.stdout).contains("the rest of its memory did not come"));
     let output = job.command.wait_with_output().expect("it was started");
     assert_eq!((text(&output.stdout), output.status.code()), (String::new(), Some(137)));
+    true
 }
 
 /// Small processes beside a large one, which change their memory when they are told to.
