@@ -99,10 +99,12 @@ fn a_large_directory_of_the_own_node_is_remembered_after_one_look(two: &Two<'_>)
 fn who_reads_all_over_a_file_gets_it_by_few_messages(two: &Two<'_>) {
     at_home(two, "seq -f %015.0f 0 1048575 >f");
     let quiet = Quiet::mount(two);
+    // Two pages of each mebibyte; then five more of the last and of the first, which is too few for either by itself.
     let program = "import os; f = os.open('f', os.O_RDONLY); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_RANDOM)\n\
-        for n in range(4096): at = n * 2654435761 % 4096; assert int(os.pread(f, 15, at << 12)) == at << 8";
+        pages = [256 * m + p for p in (9, 5) for m in range(16)] + [256 * m + p for m in (15, 0) for p in range(90, 40, -10)]\n\
+        for at in pages: assert int(os.pread(f, 15, at << 12)) == at << 8";
     let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{program}\""))));
-    assert!(sent["Read"] < 80, "16 MiB took {sent:?}");
+    assert!(sent["Read"] <= 32 + 2, "42 readings took {sent:?}");
 }
 
 /// A recall would be a second round trip for each.

@@ -147,6 +147,7 @@ impl Pieces for BTreeMap<u64, Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::pattern::First;
     use super::*;
 
     const ROOM: usize = 8 << 20;
@@ -266,5 +267,19 @@ mod tests {
         let mut few = Contents::new(length);
         assert_eq!(read_within(&mut few, blocks().take(30), 4 << 10, 4 * ROOM), 30);
         assert_eq!(few.bytes, 30 * (4 << 10), "nothing is fetched in vain");
+    }
+
+    #[test]
+    fn who_reads_all_over_is_answered_while_few_stretches_are_under_way() {
+        let mut contents = Contents::new(16 * STRETCH);
+        let mut under_way = Vec::new();
+        // The 32nd reading is of the first stretch; the second is under way then.
+        for stretch in (1..16).chain(0..16).chain([0]).chain(2..16) {
+            let plan = contents.plan(stretch * STRETCH + 4_096, 4_096, 4 * ROOM);
+            assert!(matches!(plan.first, First::Itself), "{:?}", plan.first);
+            under_way.extend(plan.ahead);
+        }
+        let begins: Vec<_> = under_way.iter().map(|fetch| fetch.range.start).collect();
+        assert_eq!(begins, [0, STRETCH]);
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A file is fetched in stretches. Who reads on gets the rest of a stretch by one message, and the next ones before
 //! they are asked for; who reads here and there, all of a stretch when several readings of it took a message each.
-//! Who has read all over a file is taken to go on with that: each of his readings that is missed brings several stretches.
+//! Who has read all over a file is taken to go on with that: the file comes in the background, and he waits for no
+//! stretch but one that is under way anyhow.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -141,21 +142,23 @@ impl Pattern {
         self.earned > 0
     }
 
-    /// Fetches a stretch, and others that are not known, so that the wire is busy while the first is used.
+    /// Keeps the wire busy with stretches that are not known, from one that is missed on. The reading does not wait for them:
+    /// by itself it takes a tenth of the time.
     fn fetch_near(&mut self, stretch: u64, end: u64, knows: impl Fn(u64) -> bool) -> Plan {
-        let first = First::Fetch(self.fetch(stretch, stretch * STRETCH, end));
+        self.under_way.retain(|_, over| over.has_changed().is_ok());
         let stretches = end.div_ceil(STRETCH);
         let mut ahead = Vec::new();
-        for other in (1..NEAR.min(stretches)).map(|step| (stretch + step) % stretches) {
-            if ahead.len() as u64 == AHEAD {
+        for other in (0..NEAR.min(stretches)).map(|step| (stretch + step) % stretches) {
+            if self.under_way.len() as u64 >= AHEAD {
                 break;
             }
-            if !knows(other * STRETCH) && self.is_under_way(other).is_none() {
+            let is_wanted = other == stretch || !knows(other * STRETCH);
+            if is_wanted && !self.under_way.contains_key(&other) {
                 ahead.push(self.fetch(other, other * STRETCH, end));
             }
         }
-        self.earned = self.earned.saturating_sub(1 + ahead.len() as u64);
-        Plan { first, ahead }
+        self.earned = self.earned.saturating_sub(ahead.len() as u64);
+        Plan { first: First::Itself, ahead }
     }
 
     /// Fetches what comes after a stretch that is being read.
