@@ -105,6 +105,9 @@ fn who_reads_all_over_a_file_gets_it_by_few_messages(two: &Two<'_>) {
         for at in pages: assert int(os.pread(f, 15, at << 12)) == at << 8";
     let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{program}\""))));
     assert!(sent["Read"] <= 32 + 2, "42 readings took {sent:?}");
+    // Every page is the right one, whether it came by itself or with its mebibyte.
+    let all = program.replace("in pages:", "in (n * 2654435761 % 4096 for n in range(4096)):");
+    quiet.run(&format!("python3 -c \"{all}\""));
 }
 
 /// A recall would be a second round trip for each.
