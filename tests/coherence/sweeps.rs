@@ -15,6 +15,7 @@ cases! {
         so_does_who_lists_a_tree_of_his_own_node,
         a_walk_by_names_through_the_own_node_lists_its_directories,
         a_large_directory_of_the_own_node_is_remembered_after_one_look,
+        a_huge_directory_is_not_listed_for_some_of_its_names,
         who_reads_all_over_a_file_gets_it_by_few_messages,
         what_was_read_is_removed_without_a_recall;
 }
@@ -94,6 +95,17 @@ fn a_large_directory_of_the_own_node_is_remembered_after_one_look(two: &Two<'_>)
     let line = "test $(ls -l | wc -l) = 3001";
     let directly = quiet.counted_by(DIRECT, || drop(quiet.run(line)));
     assert!(directly.get("Lookup").is_none_or(|names| *names < 200), "{directly:?}");
+}
+
+/// Long names make it so by few entries.
+fn a_huge_directory_is_not_listed_for_some_of_its_names(two: &Two<'_>) {
+    let program = "import os; [os.link('f', f'd/{n:0250}') for n in range(33000)]";
+    at_home(two, &format!("mkdir d && touch f && python3 -c \"{program}\""));
+    let size: u64 = at_home(two, "stat -c %s d").parse().unwrap();
+    assert!(size > 8 << 20, "this file system makes {size} bytes of it");
+    let quiet = Quiet::mount(two);
+    let sent = quiet.sent_by(|| drop(quiet.run("cd d && stat -c %s $(seq -f %0250.0f 100)")));
+    assert!(sent["Lookup"] >= 100 && !sent.contains_key("ReadDir"), "{sent:?}");
 }
 
 fn who_reads_all_over_a_file_gets_it_by_few_messages(two: &Two<'_>) {

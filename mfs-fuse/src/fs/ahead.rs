@@ -4,7 +4,8 @@
 //! A directory is listed again only when four times as many names were missed, or a moment after it was listed to its end:
 //! where others change it all the time, so that nothing of it is remembered for long, listing it costs no more than what
 //! was missed. Of a large directory little more than four entries are fetched for each name that was missed, and 108,544 in
-//! all: a fixed number, somewhat below what a home lets be remembered by default.
+//! all: a fixed number, somewhat below what a home lets be remembered by default. One that holds several times as many is not
+//! listed at all: whoever picks names there would want few of those that come first.
 //!
 //! Of the own node (dfsa=1), too, only mfsd says when something changes. So what is read of it again and again is listed
 //! there, as if it were another node's. But nobody depends on it: without mfsd the files are used as before.
@@ -44,6 +45,9 @@ const LARGE: u32 = 256;
 
 /// When so many were missed it is listed for the last time: 108,544 entries are fetched by then.
 const LAST: u32 = 16_384;
+
+/// A directory of more bytes is not listed: ext4, XFS and tmpfs have some 400,000 entries there if names are short.
+const HUGE: u64 = 8 << 20;
 
 /// How long no name of a large directory is missed before it is one that was never listed.
 const QUIET: Duration = Duration::from_secs(10);
@@ -155,10 +159,11 @@ impl MountedFs {
             return false;
         }
         let Some(backing) = place.backing.at_server() else { return false };
-        let Some(entries) = self.cache.node(place.node).missed(since_boot(), place.home, add)
-        else {
+        let cache = self.cache.node(place.node);
+        let Some(entries) = cache.missed(since_boot(), place.home, add) else { return false };
+        if cache.attr_if_held(since_boot(), place.home).is_some_and(|attr| attr.size > HUGE) {
             return false;
-        };
+        }
         let at_server = Place { backing, ..place.clone() };
         if matches!(place.backing, Backing::Remote(_)) {
             return self.list_at(request, ino, &at_server, entries).await;
