@@ -7,6 +7,7 @@ pub mod types;
 
 pub mod clock;
 pub mod eager;
+pub mod ebb;
 pub mod process;
 pub mod sync;
 

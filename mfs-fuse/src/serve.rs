@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use mfs::clock::{Ticks, since_boot};
+use mfs::ebb::{Ebb, give_back_memory};
 use mfs::process;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cluster::Follower;
 use crate::fs::pages::LOOK;
-use crate::fs::{Ebb, MountedFs, Terms};
+use crate::fs::{MountedFs, Terms};
 use crate::guardian::Guardian;
 use crate::mount::MountConfig;
 use crate::reports;
@@ -85,11 +86,11 @@ async fn look_at_leases(fs: Arc<MountedFs>, guardian: Option<Arc<Guardian>>, mut
             guardian.beat(since_boot());
         }
         fs.cache.look(since_boot());
-        if fs.has_ebbed(&mut ebb) {
+        if ebb.step(since_boot(), fs.inodes.count()) {
             let fs = Arc::clone(&fs);
             tokio::task::spawn_blocking(move || {
                 fs.shrink();
-                crate::mount::give_back_memory();
+                give_back_memory();
             });
         }
     }

@@ -18,7 +18,6 @@ mod busy;
 pub mod cache;
 mod creation;
 mod direct;
-mod ebb;
 mod flights;
 mod forgotten;
 mod found;
@@ -70,7 +69,6 @@ use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, NodeId,
 
 pub use self::attributed::AttributedPage;
 pub use self::backing::Terms;
-pub use self::ebb::Ebb;
 pub use self::io::{Keeps, Opened, WriteWay};
 pub use self::known::Believed;
 pub use self::listing::Page;
@@ -280,6 +278,12 @@ impl MountedFs {
         let (backing, file, home) = self.nodes.root(node, origin).await?;
         let (backing, file, home) = self.current_root(node, &file).unwrap_or((backing, file, home));
         Ok(Place { node, file, home, backing, is_root: true })
+    }
+
+    /// Forgets about as much as the kernel has, and frees the room of it. May take a second.
+    pub(crate) fn shrink(&self) {
+        self.inodes.shrink();
+        self.cache.shrink(since_boot(), self.inodes.count());
     }
 
     /// Any open of the file, through which an unlinked file can still be reached, and the way that it is known to.

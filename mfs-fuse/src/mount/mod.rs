@@ -23,7 +23,6 @@ use self::args::{MountRequest, Request};
 use self::daemonize::{Herald, Role};
 
 pub use self::config::MountConfig;
-pub(crate) use self::sys::give_back_memory;
 
 /// Exit statuses of mount(8).
 const WRONG_CALL: u8 = 1;

@@ -1,4 +1,4 @@
-//! The system calls of a daemon that Rust has no safe form of: fork(2), closing what others opened, giving memory back.
+//! The system calls of a daemon that Rust has no safe form of: fork(2), and closing what others opened.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -55,15 +55,5 @@ pub(super) fn keep_only(kept: OwnedFd) -> io::Result<OwnedFd> {
     match unsafe { libc::syscall(libc::SYS_close_range, PLACE + 1, u32::MAX, 0) } {
         0 => Ok(kept),
         _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// Gives the system the pages that are free inside the heap. By itself glibc gives back only what is free at its end
-/// (malloc_trim(3)); musl does it all. May take a tenth of a second for a gigabyte.
-pub(crate) fn give_back_memory() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: it takes no pointer, and may be called by any thread at any time.
-    unsafe {
-        libc::malloc_trim(0);
     }
 }

@@ -6,11 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mfs::clock::since_boot;
+use mfs::ebb::{Ebb, give_back_memory};
 use mfs::export;
 use mfs::export::{
     Export, Interest, LocalChanges, LocalUse, LockRecord, OnDelegations, OnWriters, OpenFile, Pool,
     SharedLock, Tenant, Watched,
 };
+use mfs::sync::Mutex;
 use mfs::telemetry::metrics as m;
 use mfs::types::op::{
     Create, Entry, LockFamily, Open, Opened, Operation, Outcome, ReadData, SetLock, TakenLock,
@@ -31,6 +34,8 @@ pub(crate) struct ExportTree {
     descriptors: usize,
     /// A thread of the pool is at it, or will be.
     is_making_room: Arc<AtomicBool>,
+    /// Of the files that are watched; its lock is a leaf.
+    ebb: Arc<Mutex<Ebb>>,
 }
 
 /// How long a mount below the export is held that nothing uses, so that it can be unmounted soon after.
@@ -60,7 +65,7 @@ impl Drop for LetGo {
 impl ExportTree {
     /// Serves `export` on the threads of `pool`; a session holds at most so many descriptors.
     pub(crate) fn new(export: Export, pool: Pool, descriptors: usize) -> Self {
-        Self { export, pool, descriptors, is_making_room: Arc::default() }
+        Self { export, pool, descriptors, is_making_room: Arc::default(), ebb: Arc::default() }
     }
 }
 
@@ -223,11 +228,16 @@ impl Tree for ExportTree {
 
     fn rest(&self, interest: Arc<dyn Interest>) {
         // It opens and closes descriptors, which may block.
-        let export = self.export.clone();
+        let (export, ebb) = (self.export.clone(), Arc::clone(&self.ebb));
         self.pool.submit(move || {
             let watched = export.watch_less(&*interest, WATCH_IDLE);
             m::SERVER_FILES_WATCHED.set(i64::try_from(watched).unwrap_or(i64::MAX));
             export.release_idle(MOUNT_IDLE);
+            let has_ebbed = ebb.lock().step(since_boot(), watched);
+            if has_ebbed {
+                export.shrink_watch();
+                give_back_memory();
+            }
         });
     }
 

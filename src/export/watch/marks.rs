@@ -230,6 +230,11 @@ impl Marks {
         self.files.clear();
     }
 
+    /// Frees the room of the marks that are gone.
+    pub(super) fn shrink(&mut self) {
+        self.files.shrink_to_fit();
+    }
+
     fn oldest_reading(&self) -> u64 {
         self.readings.keys().next().copied().unwrap_or(u64::MAX)
     }

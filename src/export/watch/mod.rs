@@ -215,6 +215,13 @@ impl Export {
         watcher.marks().lock().len()
     }
 
+    /// Frees the room of the files that are watched no more.
+    pub fn shrink_watch(&self) {
+        if let Some(watcher) = self.tree.watch.0.get() {
+            watcher.marks().lock().shrink();
+        }
+    }
+
     /// Whether [`Self::make_room`] has something to do.
     pub fn is_room_scarce(&self) -> bool {
         self.tree.watch.0.get().is_some_and(|watcher| watcher.marks().lock().surplus() > 0)

@@ -317,7 +317,7 @@ impl InodeMap {
     }
 
     /// How many numbers the kernel knows.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.inner.lock().by_number.len()
     }
 

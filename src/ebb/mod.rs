@@ -1,21 +1,22 @@
-//! `Ebb`: when the kernel has forgotten so many files that the memory they took is to be given back.
+//! `Ebb`: when a daemon has forgotten so many files that the memory they took is to be given back: a mount those that its
+//! kernel knew, a server those that it watched for mounts.
 //!
 //! Tables keep their room, and the allocator its pages. Both are freed once after each great forgetting, when it is over:
 //! the kernel forgets because somebody else needs the memory.
 
+mod sys;
+
 use std::time::Duration;
 
-use mfs::clock::since_boot;
-
-use super::MountedFs;
+pub use sys::give_back_memory;
 
 /// Fewer files than so many are not worth it: some megabytes.
 const MANY: usize = 16_384;
 
-/// How long it must have been so: the kernel forgets in batches, and names are believed for some seconds (`cache::names`).
+/// How long it must have been so: the kernel forgets in batches, and mounts believe names for some seconds.
 const LASTING: Duration = Duration::from_secs(10);
 
-/// How the number of files that the kernel knows has gone.
+/// How the number of files that are known has gone.
 #[derive(Debug, Default)]
 pub struct Ebb {
     /// The most since memory was given back.
@@ -27,8 +28,8 @@ pub struct Ebb {
 // === impl Ebb ===
 
 impl Ebb {
-    /// The kernel knows so many files now. Whether memory is to be given back.
-    fn step(&mut self, now: Duration, files: usize) -> bool {
+    /// So many files are known now; to be said at intervals. Whether memory is to be given back.
+    pub fn step(&mut self, now: Duration, files: usize) -> bool {
         self.most = self.most.max(files);
         if files > self.most / 2 || self.most - files < MANY {
             self.low_since = None;
@@ -42,26 +43,11 @@ impl Ebb {
     }
 }
 
-// === impl MountedFs ===
-
-impl MountedFs {
-    /// Whether it is time for [`Self::shrink`]; to be asked at intervals.
-    pub(crate) fn has_ebbed(&self, ebb: &mut Ebb) -> bool {
-        ebb.step(since_boot(), self.inodes.count())
-    }
-
-    /// Forgets about as much as the kernel has, and frees the room of it. May take a second.
-    pub(crate) fn shrink(&self) {
-        self.inodes.shrink();
-        self.cache.shrink(since_boot(), self.inodes.count());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The seconds at which memory is given back, if the kernel knows so many files for 20 s each.
+    /// The seconds at which memory is given back, if so many files are known for 20 s each.
     fn given_back(files: &[usize]) -> Vec<u64> {
         let mut ebb = Ebb::default();
         let each = files.iter().flat_map(|files| [*files; 20]);
