@@ -1,4 +1,4 @@
-"""Other network file systems, where they are installed: n1 serves from the same store, n2 mounts. Each with the options that a careful administrator
+"""Other network file systems, where they are installed: n1 serves from the store of the local file system, n2 mounts. Each with the options that a careful administrator
 sets, and nothing that gives up what it promises."""
 import shutil
 

@@ -1,9 +1,10 @@
-"""Where it all happens: a store in memory, and laboratories whose nodes have their files on it.
+"""Where it all happens: stores in memory, and laboratories whose nodes have their files there.
 
-The store is mounted in this process's own mount namespace and has no name elsewhere, and a laboratory goes with the process that made it. So nothing is
+A store is mounted in this process's own mount namespace and has no name elsewhere, and a laboratory goes with the process that made it. So nothing is
 left behind, however this process ends."""
 import json
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -11,8 +12,16 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from apart import STORE
+
 HERE = Path(__file__).resolve().parent
 GIGABYTES = 8
+# mfs frees what is removed at once; the servers of other file systems take their time.
+OWN_GIGABYTES = 2
+# For the caches of clients and servers.
+SPARE_GIGABYTES = 6
+# The laboratory of the local file system and of other network file systems, whose /mfs nobody uses.
+WITHOUT_MFS = "others"
 # After so long a file system answers nothing any more.
 GROUP_SECONDS = 900
 MOUNT_AGAIN = "umount /mfs && mount /mfs"
@@ -34,11 +43,10 @@ class Column(NamedTuple):
 
 
 def make_store(place, touched=False, gigabytes=GIGABYTES, files=None):
-    """An ext4 in memory: journal and all, but no disk whose moods would hide what software costs. `touched` writes to all of it once, where there is plenty: memory that
+    """An ext4 in memory: journal and all, but no disk whose moods would hide what software costs. `touched` writes to all of it once: memory that
     a virtual machine has never used is slow, and who writes first would pay for it."""
     place.mkdir(parents=True, exist_ok=True)
     image = f"/dev/shm/mfs-bench-{os.getpid()}"
-    touched = touched and os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") > gigabytes << 31
     try:
         with open(image, "wb") as file:
             for _ in range(gigabytes << 10 if touched else 0):
@@ -51,6 +59,17 @@ def make_store(place, touched=False, gigabytes=GIGABYTES, files=None):
         os.unlink(image)
 
 
+def make_labs(programs, wanted, touched):
+    """Laboratories by name, from their options. Each has a store of its own: mfsd hears of every change of a file system whose files a mount remembers
+    (fanotify(7)), which takes time from whoever else works there."""
+    sizes = {name: GIGABYTES if name == WITHOUT_MFS else OWN_GIGABYTES for name in wanted}
+    available = int(re.search(r"MemAvailable:\s*(\d+)", Path("/proc/meminfo").read_text())[1]) << 10
+    touched = touched and available > (sum(sizes.values()) + SPARE_GIGABYTES) << 30
+    for name, gigabytes in sizes.items():
+        make_store(STORE / name, touched, gigabytes)
+    return {name: Lab(programs, STORE / name, name, *options) for name, options in wanted.items()}
+
+
 class Lab:
     """Node n1 serves, n2 and more are clients."""
 
@@ -59,6 +78,12 @@ class Lab:
         self.run("up", "--nodes", str(nodes), "--with-pid", str(os.getpid()), *options)
         # As a server's disks are. Of one that may be unmounted at any time mfs remembers contents for ten seconds only.
         self.on("n1", "sh", "-c", "echo 'none /data none noauto,x-mfs.hold 0 0' >>/etc/fstab")
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.run("down")
 
     def command(self, verb, *words):
         return [f"{self.programs}/mfs", "lab", "--state", str(self.store), verb, "--name", self.name, *words]
@@ -125,16 +150,15 @@ OTHER_LABS = {
 }
 
 
-def own_columns(lab, others):
-    """The local file system, and mfs in all its ways."""
+def own_columns(labs):
+    """The local file system, and mfs in all the ways for which there is a laboratory."""
+    lab = labs["tls"]
     columns = [
-        Column("native", "the local file system (ext4)", lab, "n1", "/data/native"),
+        Column("native", "the local file system (ext4)", labs[WITHOUT_MFS], "n1", "/data/native"),
         Column("dfsa", "mfs, the node's own files", lab, "n1", "/mfs/n1/data/dfsa", MOUNT_AGAIN),
         Column("remote", "mfs, another node's files, TLS", lab, "n2", "/mfs/n1/data/remote", MOUNT_AGAIN),
     ]
-    for label, other in others.items():
-        columns.append(Column(label, OTHER_LABS[label][0], other, "n2", "/mfs/n1/data/remote", MOUNT_AGAIN))
-    return columns
+    return columns + [Column(label, title, labs[label], "n2", "/mfs/n1/data/remote", MOUNT_AGAIN) for label, (title, *_) in OTHER_LABS.items() if label in labs]
 
 
 def patience(test, seconds=20):
