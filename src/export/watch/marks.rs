@@ -24,6 +24,8 @@ pub(super) struct Marks {
     last_reading: Instant,
     /// Since when; `None`: this one cannot be watched.
     file_systems: HashMap<FsKey, Option<u64>>,
+    /// The kernel has a mark on one of them, or on one that was forgotten.
+    is_any_marked: bool,
     /// Those that have a mark or had one, by the `f_fsid` in events.
     by_fsid: HashMap<u64, FsKey>,
     files: HashMap<InodeNo, FileMark>,
@@ -81,6 +83,7 @@ impl Marks {
             readings: BTreeMap::new(),
             last_reading: clock::now(),
             file_systems: HashMap::new(),
+            is_any_marked: false,
             by_fsid: HashMap::new(),
             files: HashMap::new(),
             most,
@@ -125,6 +128,7 @@ impl Marks {
     /// A file system got a mark. Since when it has one: another may have been faster.
     pub(super) fn add_file_system(&mut self, fs: FsKey) -> u64 {
         self.now += 1;
+        self.is_any_marked = true;
         *self.file_systems.entry(fs).or_default().get_or_insert(self.now)
     }
 
@@ -219,7 +223,7 @@ impl Marks {
 
     /// Whether something is watched and no reading was under way for so long.
     pub(super) fn is_idle(&self, time: Duration) -> bool {
-        self.file_systems.values().any(Option::is_some)
+        self.is_any_marked
             && self.readings.is_empty()
             && clock::now().duration_since(self.last_reading) >= time
     }
@@ -228,6 +232,11 @@ impl Marks {
     pub(super) fn forget(&mut self) {
         self.file_systems.clear();
         self.files.clear();
+    }
+
+    /// The marks of all file systems are taken away.
+    pub(super) const fn note_unmarked(&mut self) {
+        self.is_any_marked = false;
     }
 
     /// Frees the room of the marks that are gone.

@@ -97,6 +97,13 @@ impl Lab {
         self.export.tree.watch.0.get().unwrap()
     }
 
+    /// The thread takes marks away: its answer to another request comes after that.
+    fn await_unmarking(&self) {
+        let other = Self::new();
+        let door = std::fs::File::open(other.dir.path()).unwrap();
+        assert!(self.watcher().mark_file_system(FsKey(0), door.as_fd()).is_some());
+    }
+
     fn shell(&self, work: &str) {
         let done = Command::new("sh").arg("-ec").arg(work).current_dir(&self.place).status();
         assert!(done.unwrap().success(), "{work}");
@@ -301,14 +308,21 @@ fn what_nobody_wants_to_hear_of_any_more_is_not_watched() {
     assert_eq!(lab.changed_by("chmod 600 a"), wanted(&[(&a, false)]), "somebody reads");
     drop(reading);
     lab.export.watch_less(&nothing, Duration::ZERO);
-    // The thread takes the marks away: its answer to another request comes after that.
-    let other = Lab::new();
-    let fs = FsKey(0);
-    let door = std::fs::File::open(other.dir.path()).unwrap();
-    assert!(lab.watcher().mark_file_system(fs, door.as_fd()).is_some());
+    lab.await_unmarking();
     assert_eq!(lab.changed_by("chmod 644 a; echo more | tee -a a b > /dev/null; mkdir c"), []);
     lab.remember(&[&lab.root(), &a]);
     assert_eq!(lab.changed_by("echo more >> a; chmod 600 b").len(), 2, "it begins anew");
+}
+
+#[test]
+fn what_was_watched_before_mounts_changed_is_not_watched_for_ever() {
+    let lab = Lab::new();
+    lab.shell("mkdir below");
+    mount_at(&lab.place.join("below"));
+    assert!(lab.export.local_changes(0).anything);
+    lab.export.watch_less(&Wanted(vec![]), Duration::ZERO);
+    lab.await_unmarking();
+    assert_eq!(lab.changed_by("mkdir c"), []);
 }
 
 #[test]

@@ -177,6 +177,7 @@ impl Watcher {
             return false;
         }
         self.forget(&mut marks);
+        marks.note_unmarked();
         // Under the lock: who wants a mark from now on asks for it after this.
         self.requests.lock().push(Request::Unmark);
         drop(marks);
