@@ -5,6 +5,7 @@ left behind, however this process ends."""
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import threading
@@ -64,7 +65,9 @@ def make_labs(programs, wanted, touched):
     (fanotify(7)), which takes time from whoever else works there."""
     sizes = {name: GIGABYTES if name == WITHOUT_MFS else OWN_GIGABYTES for name in wanted}
     available = int(re.search(r"MemAvailable:\s*(\d+)", Path("/proc/meminfo").read_text())[1]) << 10
-    touched = touched and available > (sum(sizes.values()) + SPARE_GIGABYTES) << 30
+    # /dev/shm usually takes half of the memory at most.
+    room = min(available - (SPARE_GIGABYTES << 30), shutil.disk_usage("/dev/shm").free)
+    touched = touched and room > sum(sizes.values()) << 30
     for name, gigabytes in sizes.items():
         make_store(STORE / name, touched, gigabytes)
     return {name: Lab(programs, STORE / name, name, *options) for name, options in wanted.items()}
