@@ -4,8 +4,8 @@
 //! A directory is listed again only when four times as many names were missed, or a moment after it was listed to its end:
 //! where others change it all the time, so that nothing of it is remembered for long, listing it costs no more than what
 //! was missed. Of a large directory little more than four entries are fetched for each name that was missed, and 108,544 in
-//! all: a fixed number, somewhat below what a home lets be remembered by default. One that holds several times as many is not
-//! listed at all: whoever picks names there would want few of those that come first.
+//! all: a fixed number, somewhat below what a home lets be remembered by default. One of more than 8 MiB is not listed at all:
+//! it is likely to hold several times as many, and whoever picks names there would want few of those that come first.
 //!
 //! Of the own node (dfsa=1), too, only mfsd says when something changes. So what is read of it again and again is listed
 //! there, as if it were another node's. But nobody depends on it: without mfsd the files are used as before.
@@ -46,7 +46,7 @@ const LARGE: u32 = 256;
 /// When so many were missed it is listed for the last time: 108,544 entries are fetched by then.
 const LAST: u32 = 16_384;
 
-/// A directory of more bytes is not listed: ext4, XFS and tmpfs have some 400,000 entries there if names are short.
+/// A directory of more bytes is not listed: ext4 has some 350,000 short names there, or had once, as it does not shrink.
 const HUGE: u64 = 8 << 20;
 
 /// How long no name of a large directory is missed before it is one that was never listed.
