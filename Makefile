@@ -1,6 +1,7 @@
 # The recipes of mfs; the continuous integration runs the same and nothing else.
 #
 #   make            build release binaries, manual pages and completions
+#   make trained    the same, but built twice with a training between: faster programs (docs/PERFORMANCE.md); needs root, as make demo
 #   make demo       a cluster of three nodes on this machine, at work (takes itself down)
 #   make test       all tests, with their set-up; at most 40 minutes on two cores
 #   make check      what every change must pass: format, lints, documentation, house rules, tests
@@ -26,16 +27,27 @@ ZSHDIR = $(PREFIX)/share/zsh/site-functions
 FISHDIR = $(PREFIX)/share/fish/vendor_completions.d
 
 BUILT = target/release
+TRAINED = target/trained/bin
 GENERATED = target/dist
 seed ?= 1
 minutes ?= 30
 moves ?= 10
 
-.PHONY: all bench bench-parts demo test check fmt clippy doc tidy soak stress install uninstall clean
+.PHONY: all trained manuals bench bench-parts demo test check fmt clippy doc tidy soak stress install uninstall clean
 
 all:
 	@scripts/preflight build
 	scripts/build --release
+	@$(MAKE) --no-print-directory manuals
+
+# Into the same place: make install takes what was built last.
+trained:
+	@scripts/preflight trained
+	scripts/build-trained
+	install -D -m 755 -t $(BUILT) $(addprefix $(TRAINED)/,mfs mfsd mfs-fuse mfs-init)
+	@$(MAKE) --no-print-directory manuals
+
+manuals:
 	@mkdir -p $(GENERATED)/man $(GENERATED)/completions
 	$(BUILT)/mfs generate man $(GENERATED)/man
 	$(BUILT)/mfs generate completions $(GENERATED)/completions
@@ -71,9 +83,10 @@ soak:
 
 bench:
 	@scripts/preflight bench
-	@scripts/bench-files
-	@scripts/bench-profile
-	@scripts/bench-scale
+	@scripts/build-trained
+	@scripts/bench-files --programs $(TRAINED)
+	@scripts/bench-profile --programs $(TRAINED)
+	@scripts/bench-scale --programs $(TRAINED)
 	@scripts/bench-jobs
 	@$(MAKE) --no-print-directory bench-parts
 

@@ -128,7 +128,7 @@ def write(found):
     missing = [f"* {label}: {reason}" for label, reason in found["missing"].items()]
     failed = [f"* {label}, {failure}" for label, failures in found["failures"].items() for failure in dict.fromkeys(failures)]
     lines = ["# How fast files are", "",
-        f"Written by `scripts/bench-files` (part of `make bench`), as it came out: a release build of {found['commit']}, on {found['date']}; {found['machine']}; "
+        f"Written by `scripts/bench-files` (part of `make bench`), as it came out: {found['origin']}, on {found['date']}; {found['machine']}; "
         f"load {found['loads'][0]:.1f} at the beginning, {found['loads'][1]:.1f} at the end; each figure rests on {figures.runs()} runs, in which all file systems take turns.", "",
         "All have their files in ext4 in memory, which for the local and the other file systems is one that mfsd does not watch; server and client are two nodes of a laboratory on this machine. "
         "Times are relative to the local file system in the same run: 1 is as fast, "
@@ -146,9 +146,10 @@ def write(found):
     Path("docs/BENCHMARKS.md").write_text("\n".join(lines))
 
 
-def commit(programs):
-    """What the programs were built from, if they were built here."""
+def origin(programs):
+    """How the programs were built and from what, as far as that is known."""
     if programs:
-        return "an unknown commit"
+        written = programs / "origin"
+        return written.read_text().strip() if written.exists() else "programs of unknown origin"
     said = subprocess.run(["git", "-c", "safe.directory=*", "describe", "--always", "--dirty"], stdout=subprocess.PIPE, text=True).stdout.strip()
-    return f"commit {said or 'unknown'}"
+    return f"a release build of commit {said or 'unknown'}"
