@@ -154,10 +154,14 @@ OTHER_LABS = {
 
 
 def own_columns(labs):
-    """The local file system, and mfs in all the ways for which there is a laboratory."""
+    """The local file system, and mfs."""
+    return [Column("native", "the local file system (ext4)", labs[WITHOUT_MFS], "n1", "/data/native"), *mfs_columns(labs)]
+
+
+def mfs_columns(labs):
+    """mfs in all the ways for which there is a laboratory."""
     lab = labs["tls"]
     columns = [
-        Column("native", "the local file system (ext4)", labs[WITHOUT_MFS], "n1", "/data/native"),
         Column("dfsa", "mfs, the node's own files", lab, "n1", "/mfs/n1/data/dfsa", MOUNT_AGAIN),
         Column("remote", "mfs, another node's files, TLS", lab, "n2", "/mfs/n1/data/remote", MOUNT_AGAIN),
     ]
