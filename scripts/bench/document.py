@@ -11,6 +11,8 @@ from ratios import REFERENCE, Figures
 # Of these a fsync reaches no disk, so that what they take for one says nothing.
 SYNCS_NOTHING, SYNCED = ["moosefs"], ["write", "overwrite", "overwrite16", "overwrite-synced", "create-synced", "sqlite", "sqlite-wal"]
 OWN = ["dfsa", "remote", "remote-later", "remote-plain"]
+# Bytes taken out of memory from which on a warm figure is in doubt: a quarter of the smallest large file.
+COOLED = 16 << 20
 
 
 def factor(value):
@@ -109,6 +111,18 @@ def ahead(figures):
             yield f"* {WORKLOADS[key].title}: {factor(own)}; {', '.join(faster)}"
 
 
+def cooled(found, keys):
+    """Warm workloads around which the kernel emptied caches by itself. They count like all others."""
+    lines = []
+    for key in (key for key in keys if key.endswith("-warm")):
+        # The measurement before it is what has warmed them.
+        lost_around = lambda samples: [before["reclaimed"] + sample["reclaimed"] for before, sample in zip(samples, samples[1:]) if sample["key"] == key]
+        most = {label: max(lost_around(samples), default=0) for label, samples in found["samples"].items()}
+        if lost := [f"{label} {size >> 20:,} MiB" for label, size in most.items() if size >= COOLED]:
+            lines.append(f"* {WORKLOADS[key].title}: {', '.join(lost)}")
+    return lines and ["## What may not have been warm", "", "During these measurements and those before them, which fill the caches, the kernel took so much of any files out of memory (`pgsteal_file` in /proc/vmstat):", "", *lines, ""]
+
+
 def machine():
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 1e9
     return f"{os.cpu_count()} processors, {memory:.0f} GB of memory, Linux {platform.release().split('-')[0]}"
@@ -124,12 +138,13 @@ def bounds_lines(found):
 
 def write(found):
     figures = Figures(found)
+    once = figures.runs() == "1"
     behind = list(ahead(figures)) or ["None."]
     missing = [f"* {label}: {reason}" for label, reason in found["missing"].items()]
     failed = [f"* {label}, {failure}" for label, failures in found["failures"].items() for failure in dict.fromkeys(failures)]
     lines = ["# How fast files are", "",
         f"Written by `scripts/bench-files` (part of `make bench`), as it came out: {found['origin']}, on {found['date']}; {found['machine']}; "
-        f"load {found['loads'][0]:.1f} at the beginning, {found['loads'][1]:.1f} at the end; each figure rests on {figures.runs()} runs, in which all file systems take turns.", "",
+        f"load {found['loads'][0]:.1f} at the beginning, {found['loads'][1]:.1f} at the end; each figure rests on {'one run' if once else f'{figures.runs()} runs'}, in which all file systems take turns.", "",
         "All have their files in ext4 in memory, which for the local and the other file systems is one that mfsd does not watch; server and client are two nodes of a laboratory on this machine. "
         "Times are relative to the local file system in the same run: 1 is as fast, "
         "2 takes twice as long. *Cold* is without any caches, *client cold* with a client that was just mounted and a server that remembers; what it is compared with is the local file system at its warmest.", "",
@@ -139,7 +154,8 @@ def write(found):
         "Rows in which another network file system is faster than a remote mount:", "", *behind, "",
         *bounds_lines(found),
         "## Times slower than the local file system, median", "", *ratio_table(figures, median),
-        "## The same, best run against best run", "", "What else runs on the machine matters less here.", "", *ratio_table(figures, min),
+        *([] if once else ["## The same, best run against best run", "", "What else runs on the machine matters less here.", "", *ratio_table(figures, min)]),
+        *cooled(found, figures.keys),
         "## Processor time of one operation", "", "Client + server, with the program that does the work; the run that took least.", "", *processor_table(figures),
         "## Messages", "", "What a mount sends to nodes, and what the kernel asks of it, for one operation (a megabyte; all of it where the unit is seconds).", "", *message_table(figures),
         *(["## What failed", "", *failed, ""] if failed else [])]

@@ -31,6 +31,12 @@ def processor_seconds(meter):
     return int(os.pread(meter, 100, 0).split()[1]) / 1e6
 
 
+def reclaimed_bytes():
+    """Of files, that the kernel has taken out of memory of its own accord since it started; drop_caches does not count."""
+    with open("/proc/vmstat") as counters:
+        return sum(int(line.split()[1]) for line in counters if line.startswith("pgsteal_file ")) * os.sysconf("SC_PAGE_SIZE")
+
+
 def messages_of(stats):
     """From what `mfs stats --json` says: messages of the mount by operation, and under "kernel" what the kernel asked of it."""
     found = next(mount["metrics"] for mount in json.loads(stats)["mounts"] if mount["mountpoint"] == "/mfs")
@@ -45,6 +51,7 @@ class Place:
         self.path, self.store, self.remount, self.counts = path, store, remount, counts
         self.quick, self.inputs, self.meters, self.tell = quick, inputs, meters, tell
         self.work = f"{path}/work"
+        self.reclaimed = reclaimed_bytes()
 
     # --- caches ---
 
@@ -83,6 +90,9 @@ class Place:
         sample["processor"] = [processor_seconds(meter) - before for meter, before in zip(self.meters, meters)]
         after = self._counters()
         sample["messages"] = {name: after[name] - counters.get(name, 0) for name in after} if self.counts else None
+        # Since the end of the measurement before: what was read then may have gone in between.
+        before, self.reclaimed = self.reclaimed, reclaimed_bytes()
+        sample["reclaimed"] = self.reclaimed - before
         self.tell(sample)
 
     def timed(self, key, command, patience, **more):
