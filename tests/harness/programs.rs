@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A program of the project (`mfs`, `mfsd`, `mfs-fuse`), built in the same profile as the tests.
+/// A program of the project (`mfs`, `mfsd`, `mfs-fuse`), built in the same profile as the tests, unless `MFS_PROGRAMS`
+/// names a directory with others.
 ///
 /// # Panics
 /// If it is not built: cargo builds a test's own package alone.
@@ -13,7 +14,7 @@ pub fn binary(name: &str) -> PathBuf {
     if directory.ends_with("deps") {
         directory.pop();
     }
-    let path = directory.join(name);
+    let path = std::env::var_os("MFS_PROGRAMS").map_or(directory, PathBuf::from).join(name);
     assert!(
         path.exists(),
         "{} is not built: run `make test`, or `cargo build` first",
