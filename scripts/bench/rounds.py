@@ -1,0 +1,60 @@
+"""One short round of scripts/bench-pairs, inside a node. A group gives its rows with their microseconds; what it leaves in its directory, the next round finds."""
+import json
+import os
+import sys
+import time
+
+from place import run
+from stage import MOUNT_AGAIN
+
+
+def each(command):
+    """Of what a loop has done."""
+    said = json.loads(run(command))
+    return said["seconds"] / said["done"] * 1e6
+
+
+def timed(command):
+    began = time.monotonic()
+    run(command)
+    return (time.monotonic() - began) * 1e6
+
+
+def cool(directory):
+    """Empties the client's caches; what comes next does not pay for the connection."""
+    run(MOUNT_AGAIN)
+    os.stat(directory)
+
+
+def small(directory, inputs):
+    loop = lambda operation, threads=1: each(f"{inputs}/loops {operation} {directory} 150 4096 {threads} 20")
+    for row, operation in [("create a file of 4 KiB", "create"), ("read it", "read"), ("read it again", "read"), ("rename it", "rename"), ("remove it", "unlink")]:
+        yield row, loop(operation)
+    yield "create by 8 threads", loop("create", 8)
+    run(f"rm {directory}/*")
+
+
+def walk(directory, inputs):
+    if not os.listdir(directory):
+        run(f"tar xf {inputs}/tree-small.tar -C {directory}")
+    cool(directory)
+    for row in ["du, client cold", "du again", "du a third time"]:
+        yield row, timed(["du", "-s", directory])
+
+
+def large(directory, inputs):
+    file, mebibytes = f"{directory}/file", 128
+    yield "write 1 MiB in sequence", timed(f"{inputs}/loops fill {file} {mebibytes}") / mebibytes
+    cool(directory)
+    yield "read 1 MiB in sequence, client cold", timed(f"dd if={file} of=/dev/null bs=1M") / mebibytes
+    cool(directory)
+    yield "read a page of a mapping at random, client cold", each(f"{inputs}/loops map {file} random 3") * 4096
+    os.unlink(file)
+
+
+GROUPS = {"small": small, "walk": walk, "large": large}
+
+if __name__ == "__main__":
+    group, place, where = sys.argv[1:]
+    os.makedirs(place, exist_ok=True)
+    print(json.dumps(dict(GROUPS[group](place, where))))
