@@ -1,19 +1,21 @@
 //! The threads on which file operations run: they wait for disks and for other processes, which the
 //! threads of a runtime must not.
 //!
-//! Each has its own umask and only the capabilities that serving files takes.
+//! Each has its own umask and only the capabilities that serving files takes. The one that has worked last gets the next job: its
+//! stack and its heap are in the processor's caches still.
 //!
 //! Lock order: `Shared::queue` is a leaf.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::thread::{self, Thread};
 
 use tokio::sync::oneshot;
 
 use super::impersonate::keep_only_file_capabilities;
 use super::mounts::stand_among_descriptors;
-use crate::sync::{Condvar, Mutex};
+use crate::sync::{Mutex, MutexGuard};
 use crate::types::Errno;
 
 /// Threads for file operations. They end when the last clone is dropped and the work is done.
@@ -28,14 +30,14 @@ struct Owner(Arc<Shared>);
 struct Shared {
     most_threads: usize,
     queue: Mutex<Queue>,
-    wake: Condvar,
 }
 
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Job>,
     threads: usize,
-    idle: usize,
+    /// Those that sleep, in the order in which they began to. Who wakes one takes it out.
+    idle: Vec<Thread>,
     closed: bool,
 }
 
@@ -50,7 +52,7 @@ impl Pool {
     /// A pool of at most so many threads, begun as they are needed.
     pub fn new(most_threads: usize) -> Self {
         let queue = Mutex::default();
-        let shared = Shared { most_threads: most_threads.max(1), queue, wake: Condvar::new() };
+        let shared = Shared { most_threads: most_threads.max(1), queue };
         Self(Arc::new(Owner(Arc::new(shared))))
     }
 
@@ -78,31 +80,32 @@ impl Pool {
         let shared = &self.0.0;
         let mut queue = shared.queue.lock();
         queue.jobs.push_back(Box::new(job));
-        if queue.idle >= queue.jobs.len() || queue.threads >= shared.most_threads {
-            shared.wake.notify_one();
+        if let Some(last) = queue.idle.pop() {
+            drop(queue); // it may run at once, in place of this thread
+            return last.unpark();
+        }
+        if queue.threads >= shared.most_threads {
             return;
         }
         let of_thread = Arc::clone(shared);
-        let begun = std::thread::Builder::new()
-            .name("mfs-export".to_owned())
-            .spawn(move || of_thread.work());
+        let begun =
+            thread::Builder::new().name("mfs-export".to_owned()).spawn(move || of_thread.work());
         match begun {
             Ok(_) => queue.threads += 1,
             Err(error) if queue.threads == 0 => {
                 tracing::error!("cannot begin a thread for file operations: {error}");
                 queue.jobs.clear();
             }
-            Err(_) => {
-                shared.wake.notify_one();
-            }
+            Err(_) => {} // one of the others comes to it
         }
     }
 }
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.queue.lock().closed = true;
-        self.0.wake.notify_all();
+        let mut queue = self.0.queue.lock();
+        queue.closed = true;
+        queue.idle.drain(..).for_each(|idle| idle.unpark());
     }
 }
 
@@ -132,9 +135,12 @@ impl Shared {
                 queue.threads -= 1;
                 return None;
             }
-            queue.idle += 1;
-            self.wake.wait(&mut queue);
-            queue.idle -= 1;
+            let this = thread::current();
+            queue.idle.push(this.clone());
+            // It may wake without a reason.
+            while queue.idle.iter().any(|idle| idle.id() == this.id()) {
+                MutexGuard::unlocked(&mut queue, thread::park);
+            }
         }
     }
 }
@@ -146,7 +152,7 @@ impl std::fmt::Debug for Queue {
         f.debug_struct("Queue")
             .field("jobs", &self.jobs.len())
             .field("threads", &self.threads)
-            .field("idle", &self.idle)
+            .field("idle", &self.idle.len())
             .finish()
     }
 }
@@ -167,6 +173,21 @@ mod tests {
         let panicked = block_on(pool.run(|| -> Result<(), Errno> { panic!("on purpose") }));
         assert_eq!(panicked, Err(Errno::Io));
         assert_eq!(block_on(pool.run(|| Ok(8))), Ok(8));
+    }
+
+    #[test]
+    fn one_job_after_the_other_is_done_by_the_same_thread() {
+        let (pool, meeting) = (Pool::new(3), Arc::new(std::sync::Barrier::new(3)));
+        for meeting in std::iter::repeat_n(meeting, 3) {
+            pool.submit(move || _ = meeting.wait());
+        }
+        let worker = || {
+            while pool.0.0.queue.lock().idle.len() < 3 {
+                thread::yield_now();
+            }
+            block_on(pool.run(|| Ok(thread::current().id()))).unwrap()
+        };
+        assert_eq!([worker(), worker(), worker()], [worker(); 3]);
     }
 
     #[test]
