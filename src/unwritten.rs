@@ -2,19 +2,21 @@
 //!
 //! Mounts of the node itself (dfsa=1) look at its files without a word. Of a file that a client keeps something back
 //! of they would tell its old size. So mfsd writes down, in a small file of the runtime directory, which files those
-//! are, before the client is let: one number for all of them, and one for each part of them, by their numbers. It is
-//! read anew each time, which takes less than a microsecond.
+//! are, before the client is let: one number for all of them, and one for each part of them, by their numbers. All of them
+//! have it mapped.
 //!
 //! A directory is among them while a client may change names there and tell later (`local = "mfs-only"`).
 //!
 //! What a daemon that was killed has left counts as all files, until it is known again.
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
 
 use crate::types::InodeNo;
+use crate::words::Mapping;
 
 /// Into how many parts the files are divided.
 const PARTS: u64 = 1_023;
@@ -31,7 +33,7 @@ const ANY: u64 = u64::MAX;
 /// What mfsd writes down.
 #[derive(Debug)]
 pub struct Unwritten {
-    file: Option<File>,
+    words: Option<Mapping>,
     /// All, then those of each part, then how many were some time.
     counts: Vec<u64>,
     /// Those that a daemon before has left may be there yet.
@@ -40,7 +42,7 @@ pub struct Unwritten {
 
 /// What mounts read.
 #[derive(Debug)]
-pub struct UnwrittenFiles(File);
+pub struct UnwrittenFiles(Mapping);
 
 /// Taken before files are looked at.
 #[derive(Debug, Clone, Copy)]
@@ -49,19 +51,15 @@ pub struct Look {
     ended: u64,
 }
 
-fn place(runtime: &Path) -> PathBuf {
-    runtime.join("unwritten")
+fn map(runtime: &Path, creates: bool) -> io::Result<Mapping> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(creates).truncate(false).mode(0o600);
+    Mapping::of(&options.open(runtime.join("unwritten"))?, WORDS)
 }
 
 fn part_of(ino: InodeNo) -> usize {
     // Numbers of files are evenly spread (`types::ids`).
     (ino.get() % PARTS) as usize + 1
-}
-
-fn read(file: &File, at: usize) -> io::Result<u64> {
-    let mut word = [0; 8];
-    file.read_exact_at(&mut word, 8 * at as u64)?;
-    Ok(u64::from_ne_bytes(word))
 }
 
 // === impl Unwritten ===
@@ -70,23 +68,21 @@ impl Unwritten {
     /// Takes over what the daemon before has left there.
     ///
     /// # Errors
-    /// Those of open(2) and pwrite(2).
+    /// Those of open(2) and mmap(2).
     pub fn open(runtime: &Path) -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        let file = options.open(place(runtime))?;
-        let inherited = read(&file, 0).is_ok_and(|count| count > 0);
+        let words = map(runtime, true)?;
+        let inherited = words.word(0).load(SeqCst) > 0;
         if !inherited {
-            file.write_all_at(&[0; 8 * WORDS], 0)?;
+            (0..WORDS).for_each(|at| words.word(at).store(0, SeqCst));
         }
-        let this = Self { file: Some(file), counts: vec![0; WORDS], inherited };
+        let this = Self { words: Some(words), counts: vec![0; WORDS], inherited };
         this.write(0);
         Ok(this)
     }
 
     /// Writes nothing down: no mount looks at the files.
     pub fn nowhere() -> Self {
-        Self { file: None, counts: vec![0; WORDS], inherited: false }
+        Self { words: None, counts: vec![0; WORDS], inherited: false }
     }
 
     /// Something of a file may be kept back from now on.
@@ -115,11 +111,9 @@ impl Unwritten {
     }
 
     fn write(&self, at: usize) {
-        let Some(file) = &self.file else { return };
+        let Some(words) = &self.words else { return };
         let word = if self.inherited && at == 0 { ANY } else { self.counts[at] };
-        if let Err(error) = file.write_all_at(&word.to_ne_bytes(), 8 * at as u64) {
-            tracing::error!(%error, "mounts of this node may show files as they were");
-        }
+        words.word(at).store(word, SeqCst);
     }
 }
 
@@ -138,27 +132,27 @@ impl UnwrittenFiles {
     /// Those of the daemon with this runtime directory.
     ///
     /// # Errors
-    /// Those of open(2).
+    /// Those of open(2) and mmap(2).
     pub fn open(runtime: &Path) -> io::Result<Self> {
-        File::open(place(runtime)).map(Self)
+        map(runtime, false).map(Self)
     }
 
     /// To be called before files are looked at.
     pub fn look(&self) -> Look {
-        let is_any = read(&self.0, 0).is_ok_and(|count| count > 0);
-        Look { is_any, ended: if is_any { self.ended() } else { 0 } }
+        let is_any = self.read(0) > 0;
+        Look { is_any, ended: if is_any { self.read(ENDED) } else { 0 } }
     }
 
     /// Whether this file may have been one of them when it was looked at.
     pub fn was_among(&self, look: Look, ino: InodeNo) -> bool {
         look.is_any
-            && (read(&self.0, part_of(ino)).is_ok_and(|count| count > 0)
-                || read(&self.0, 0).is_ok_and(|count| count == ANY)
-                || self.ended() != look.ended)
+            && (self.read(part_of(ino)) > 0
+                || self.read(0) == ANY
+                || self.read(ENDED) != look.ended)
     }
 
-    fn ended(&self) -> u64 {
-        read(&self.0, ENDED).unwrap_or_default()
+    fn read(&self, at: usize) -> u64 {
+        self.0.word(at).load(SeqCst)
     }
 }
 

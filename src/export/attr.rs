@@ -14,7 +14,7 @@ use super::open_file::{Body, OpenFile};
 use super::programs::Purpose;
 use super::sys;
 use super::tree::{Node, attr_of};
-use super::xattr::is_plain;
+use super::xattr::is_open_plain;
 use crate::types::{
     AccessMode, Attr, Caller, Errno, FileId, FileKind, SetAttr, SetTime, StatFs, Timestamp,
 };
@@ -103,7 +103,7 @@ impl OpenFile {
     /// # Errors
     /// Those of statx(2).
     pub fn whole_attr(&self) -> Result<Attr, Errno> {
-        let plain = self.as_fd().is_some_and(is_plain);
+        let plain = self.as_fd().is_some_and(is_open_plain);
         Ok(Attr { plain, ..self.attr()? })
     }
 

@@ -8,6 +8,8 @@ use std::cell::RefCell;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use rustix::fs::Statx;
+
 use super::mounts::Mount;
 use super::sys::KernelHandle;
 use crate::types::FileId;
@@ -22,6 +24,8 @@ pub(super) struct Opened {
     pub(super) fd: Arc<OwnedFd>,
     pub(super) mount: Arc<Mount>,
     pub(super) handle: KernelHandle,
+    /// Its attributes when it was opened.
+    pub(super) stat: Statx,
 }
 
 thread_local! {
@@ -54,11 +58,11 @@ pub(super) fn opened(id: &FileId) -> Option<Opened> {
 }
 
 /// Keeps a file until the operation is over, or takes up others: a listing looks at one after the other, several times each.
-pub(super) fn keep(id: &FileId, file: &Opened) {
+pub(super) fn keep(id: &FileId, file: Opened) {
     OPENED.with_borrow_mut(|opened| {
         if let Some(opened) = opened {
             opened.truncate(MOST - 1);
-            opened.push((id.clone(), file.clone()));
+            opened.push((id.clone(), file));
         }
     });
 }

@@ -155,7 +155,7 @@ impl Tree {
     /// # Errors
     /// ESTALE if it is gone, or the id is not this export's; ENOENT if it is hidden.
     pub(super) fn find(&self, id: &FileId) -> Result<Node, Errno> {
-        if let Some(Opened { fd, mount, handle }) = one_go::opened(id) {
+        if let Some(Opened { fd, mount, handle, .. }) = one_go::opened(id) {
             let stat = stat(fd.as_fd())?;
             if stat.stx_nlink > 0 && !self.hidden.refuses(&stat, Reached::Id) {
                 return Ok(Node::File(Found::known(id, fd, mount, stat, Some(handle))));
@@ -188,16 +188,30 @@ impl Tree {
                         .or_else(|| self.inherited.find(&mount, &handle))
                         .ok_or(error)?,
                 };
-                let opened = Opened { fd: Arc::new(fd), mount, handle };
-                one_go::keep(id, &opened);
-                (opened.fd, opened.mount, Some(opened.handle))
+                (Arc::new(fd), mount, Some(handle))
             }
         };
         let stat = stat(fd.as_fd())?;
         if self.hidden.refuses(&stat, Reached::Id) {
             return Err(Errno::NoEnt);
         }
-        Ok(Node::File(Found::known(id, fd, mount, stat, handle)))
+        let found = Found::known(id, fd, mount, stat, handle);
+        self.keep_at_hand(id, &found);
+        Ok(Node::File(found))
+    }
+
+    /// The same for who needs to know only which file it is, and of what kind: its attributes may be those of when the
+    /// operation began.
+    ///
+    /// # Errors
+    /// As [`Self::find`].
+    pub(super) fn reach(&self, id: &FileId) -> Result<Node, Errno> {
+        match one_go::opened(id).filter(|opened| opened.stat.stx_nlink > 0) {
+            Some(Opened { fd, mount, handle, stat }) => {
+                Ok(Node::File(Found::known(id, fd, mount, stat, Some(handle))))
+            }
+            None => self.find(id),
+        }
     }
 
     /// A file that may have no name any more: what is open, or is about to be.
@@ -211,7 +225,7 @@ impl Tree {
     /// # Errors
     /// As [`Self::find`]; ENOTDIR; EROFS for a mount that is not entered.
     pub(super) fn find_dir(&self, id: &FileId) -> Result<Found, Errno> {
-        let found = self.find(id)?.for_change()?;
+        let found = self.reach(id)?.for_change()?;
         if found.kind()? == FileKind::Directory { Ok(found) } else { Err(Errno::NotDir) }
     }
 
@@ -326,11 +340,11 @@ impl Tree {
         Ok(Attr { plain, ..self.attr(node)? })
     }
 
-    /// Has the operation under way find a file by its id that it has reached or made by its name.
+    /// Has the operation under way find a file by its id that it has reached or made.
     pub(super) fn keep_at_hand(&self, id: &FileId, found: &Found) {
         if let Some(handle) = found.handle.clone() {
             let (fd, mount) = (Arc::clone(&found.fd), Arc::clone(&found.mount));
-            one_go::keep(id, &Opened { fd, mount, handle });
+            one_go::keep(id, Opened { fd, mount, handle, stat: found.stat });
         }
     }
 

@@ -86,6 +86,11 @@ pub(super) fn is_plain(file: BorrowedFd<'_>) -> bool {
     rustix::fs::listxattr_query(proc_path(file)) == Ok(0)
 }
 
+/// The same by a descriptor that is not O_PATH, for which no path need be looked up.
+pub(super) fn is_open_plain(file: BorrowedFd<'_>) -> bool {
+    rustix::fs::flistxattr_query(file) == Ok(0)
+}
+
 /// Reads with a small buffer, and with the largest if that is not enough.
 fn read_whole(
     mut read: impl FnMut(&mut Vec<u8>) -> Result<usize, Errno>,

@@ -120,7 +120,11 @@ impl Local {
                 }
                 _ => None,
             };
-            let changed = if done.is_ok() { changed(&export, &operation) } else { Vec::new() };
+            let changed = match &done {
+                Ok(Outcome::Attr(attr)) => vec![attr.clone()],
+                Ok(_) => changed(&export, &operation),
+                Err(_) => Vec::new(),
+            };
             drop(held);
             Tried::Made(Answered { changed, is_own: true, ..Answered::without(done) }, untold)
         };

@@ -135,7 +135,7 @@ impl Export {
     /// The number of the file that has a name at the moment; `None` if there is none, or its directory is
     /// not to be seen.
     pub fn number_of_name(&self, parent: &FileId, name: &FileName) -> Option<InodeNo> {
-        match self.tree.find(parent).ok()? {
+        match self.tree.reach(parent).ok()? {
             Node::File(parent) => self.tree.number_of_name(&parent, name),
             Node::Barred(_) => None,
         }
@@ -269,7 +269,7 @@ impl Export {
         if let Some(marked) = marked {
             return Some(since.max(marked));
         }
-        let Node::File(found) = self.tree.find(file).ok()? else { return None };
+        let Node::File(found) = self.tree.reach(file).ok()? else { return None };
         if !changes_by_writing(found.kind().ok()?) {
             return Some(since);
         }
@@ -287,7 +287,7 @@ impl Export {
 
     /// Whether the names in a directory are what their bytes say; not where it folds case (`chattr +F`).
     pub fn has_exact_names(&self, directory: &FileId) -> bool {
-        let Ok(Node::File(found)) = self.tree.find(directory) else { return false };
+        let Ok(Node::File(found)) = self.tree.reach(directory) else { return false };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NONBLOCK;
         let Ok(fd) = reopen(found.as_fd(), flags) else { return false };
         match rustix::fs::ioctl_getflags(&fd) {
@@ -299,7 +299,7 @@ impl Export {
 
     /// Whether nothing has a name in a directory.
     pub fn is_empty(&self, directory: &FileId) -> bool {
-        let Ok(Node::File(found)) = self.tree.find(directory) else { return false };
+        let Ok(Node::File(found)) = self.tree.reach(directory) else { return false };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOATIME;
         let Ok(fd) = reopen(found.as_fd(), flags) else { return false };
         let mut buffer = [MaybeUninit::uninit(); 1_024];

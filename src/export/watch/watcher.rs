@@ -62,6 +62,8 @@ pub(super) struct Watcher {
     requests: Mutex<Vec<Request>>,
     knock: OwnedFd,
     over: AtomicBool,
+    /// Of this process.
+    pid: u32,
     /// When this process found changes of its own, in milliseconds.
     own_at: AtomicU64,
     wake: Mutex<Box<dyn Fn() + Send>>,
@@ -90,6 +92,7 @@ impl Watcher {
             requests: Mutex::default(),
             knock: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
             over: AtomicBool::new(false),
+            pid: std::process::id(),
             own_at: AtomicU64::new(0),
             wake: Mutex::new(wake),
         });
@@ -232,7 +235,6 @@ impl Watcher {
 
     fn read_all(&self, numbers: &Numbers, direct: u32, changes: &mut LocalChanges) {
         let mut buffer = vec![0; FEW];
-        let own_pid = std::process::id();
         let (mut others, mut own, mut used) = (HashMap::new(), HashMap::new(), HashMap::new());
         let mut directly = HashMap::new();
         for _ in 0..MOST_READS {
@@ -250,7 +252,7 @@ impl Watcher {
                     changes.anything = true;
                     continue;
                 };
-                let is_own = u32::try_from(event.pid) == Ok(own_pid);
+                let is_own = u32::try_from(event.pid) == Ok(self.pid);
                 if let Some((fid, pid, bits)) = using(&event).filter(|_| !is_own) {
                     *used.entry((fid, pid)).or_insert(0) |= bits;
                 }
