@@ -233,7 +233,8 @@ impl Door {
         }
         let credentials = self.credentials.borrow().clone();
         let acceptor = TlsAcceptor::from(credentials.server_config());
-        let tls = acceptor.accept(tcp::for_tls(stream)).await?;
+        let mut tls = acceptor.accept(tcp::for_tls(stream)).await?;
+        tls.get_mut().1.set_buffer_limit(Some(tcp::SENT_AT_ONCE));
         let now = clock::time_of_day().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let now = UnixTime::since_unix_epoch(now);
         // Looked at again with the trust of now, for a removal during the handshake.

@@ -63,7 +63,10 @@ impl MemberConnector {
             Transport::Tls(credentials) => {
                 let connector = TlsConnector::from(credentials.client_config());
                 match connector.connect(server_name(member.id), tcp::for_tls(stream)).await {
-                    Ok(stream) => Ok(Box::new(stream)),
+                    Ok(mut stream) => {
+                        stream.get_mut().1.set_buffer_limit(Some(tcp::SENT_AT_ONCE));
+                        Ok(Box::new(stream))
+                    }
                     Err(error) if is_distrust(&error) => {
                         Err(ConnectError::Untrusted(error.to_string()))
                     }
