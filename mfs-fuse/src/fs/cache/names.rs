@@ -23,6 +23,9 @@ use super::squashed::Permission;
 /// How long the kernel may believe a name, if its lease lasts as long.
 const LONGEST: Duration = Duration::from_secs(5);
 
+/// How long after a listing its names may be used, as by xargs(1). Those that run out before are given anew with it.
+const SOON: Duration = Duration::from_secs(2);
+
 /// The kernel counts from when the thread that has asked goes on, which may be later.
 const LATE: Duration = Duration::from_secs(5);
 
@@ -188,7 +191,7 @@ impl NodeCache {
         }
     }
 
-    /// Whether the kernel finds something by this name without asking.
+    /// Whether the kernel finds something by this name without asking, and will for a while.
     pub(in crate::fs) fn is_found(
         &self,
         now: Duration,
@@ -199,7 +202,7 @@ impl NodeCache {
         let Inner { memory, names, .. } = &mut *inner;
         let Some(Name::File(_, file)) = memory.name(home, name) else { return false };
         let is_found = |known: &Believed| {
-            known.at.parent == parent && known.at.name == *name && known.until > now + LATE
+            known.at.parent == parent && known.at.name == *name && known.until > now + SOON + LATE
         };
         names.files.get(&file).is_some_and(|names| names.iter().any(is_found))
     }
