@@ -15,6 +15,7 @@ pub mod mount;
 mod notice;
 mod passthrough;
 mod port;
+mod readers;
 mod reply;
 mod reports;
 mod request_size;

@@ -27,6 +27,7 @@ use crate::fs::{MountedFs, NameCache};
 use crate::guardian::{Guardian, Table};
 use crate::passthrough::Passthrough;
 use crate::port::Port;
+use crate::readers::Readers;
 use crate::request_size::{self, MAX_READ};
 use crate::{lengths, notice};
 
@@ -251,7 +252,8 @@ impl KernelMount {
         config.clone_fd = true;
         let guardian = place.guarded.then(|| guardian(&device, place.mountpoint)).flatten();
         let other = device.try_clone().map_err(MountError::Device).map_err(detach)?;
-        let session = Session::from_fd(Contained(inner), device, SessionACL::All, config)
+        let contained = Contained(inner, Readers::new(readers));
+        let session = Session::from_fd(contained, device, SessionACL::All, config)
             .map_err(MountError::Handshake)
             .map_err(detach)?;
         set_read_ahead(place.mountpoint);

@@ -79,6 +79,7 @@ pub use held::LockRecord;
 pub use hidden::inode_key;
 pub use kernel_lease::{KernelLease, OnWriters};
 pub use local_use::LocalUse;
+pub use mounts::stand_among_descriptors;
 pub use one_go::in_one_go;
 pub use open_file::OpenFile;
 pub use pinned::InodeKey;

@@ -335,9 +335,9 @@ thread_local! {
     static STANDS_THERE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes the paths of [`proc_path`] short for the calling thread, which from then on must use no relative path of its own:
+/// Makes the paths to descriptors short for the calling thread, which from then on must use no relative path of its own:
 /// on the way from the root the kernel would look at four directories each time.
-pub(super) fn stand_among_descriptors() {
+pub fn stand_among_descriptors() {
     let stands = sys::unshare_fs().is_ok() && rustix::process::chdir(DESCRIPTORS).is_ok();
     STANDS_THERE.set(stands);
 }

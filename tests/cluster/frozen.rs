@@ -1,4 +1,5 @@
-//! A mount whose daemon stands still: its guardian has the kernel drop what other nodes may change.
+//! A mount whose daemon stands still: its guardian has the kernel drop what other nodes may change. And one of which
+//! a thread does.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
@@ -61,4 +62,17 @@ fn a_guardian_ends_with_its_mount_and_is_replaced_if_it_ends_alone() {
     assert_eq!(guardian().lines().count(), 1);
     n1.run("umount /mfs");
     eventually("it is gone with the mount", LONG, || guardian().is_empty());
+}
+
+/// The other threads rest while one program works alone.
+#[test]
+fn others_are_answered_while_the_thread_of_a_lone_program_stands_still() {
+    let cluster = Setup::nodes(1).up();
+    let n1 = cluster.node(1);
+    n1.run("mkdir /data/d && cd /data/d && seq 500 | xargs touch && echo text >/data/f");
+    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=found@400=hold mount /mfs");
+    // The FIFO opens when the thread is held, which goes on when it is closed.
+    let line = "cd /mfs/n1/data/d; stat $(seq 500) >/dev/null & \
+        timeout 60 sh -c 'cat ../f 3>/run/mfs/go-on' && wait $!";
+    assert_eq!(n1.run(line), "text");
 }

@@ -24,9 +24,11 @@ use fuser::{
 };
 use mfs::types::Errno;
 
-/// A file system whose panics concern one request each.
+use crate::readers::Readers;
+
+/// A file system whose panics concern one request each, and the threads that read those.
 #[derive(Debug)]
-pub(crate) struct Contained<F>(pub(crate) F);
+pub(crate) struct Contained<F>(pub(crate) F, pub(crate) Readers);
 
 /// The half of an operation that waits; EIO if it panics.
 pub(crate) async fn operation<T>(
@@ -67,7 +69,8 @@ fn report(name: &'static str) {
 macro_rules! contained {
     ($($name:ident($($argument:ident: $kind:ty),*);)+) => {$(
         fn $name(&self, request: &Request, $($argument: $kind),*) {
-            at_the_reader(stringify!($name), || self.0.$name(request, $($argument),*));
+            let work = || self.0.$name(request, $($argument),*);
+            self.1.serve(request.pid(), || at_the_reader(stringify!($name), work));
         }
     )+};
 }
