@@ -44,6 +44,8 @@ pub enum Point {
     Found,
     /// A mount is about to have the kernel drop pages.
     Drop,
+    /// A mount opens a file of its own to preload it, and is about to answer itself.
+    Preload,
     /// The home of a job that moves is about to tell the new node to let it go.
     LetGo,
 }
@@ -135,7 +137,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -149,6 +151,7 @@ impl Point {
         Self::Recalled,
         Self::Found,
         Self::Drop,
+        Self::Preload,
         Self::LetGo,
     ];
 
@@ -174,6 +177,7 @@ impl fmt::Display for Point {
             Self::Recalled => "recalled",
             Self::Found => "found",
             Self::Drop => "drop",
+            Self::Preload => "preload",
             Self::LetGo => "let-go",
         })
     }

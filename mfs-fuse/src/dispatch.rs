@@ -345,13 +345,7 @@ impl fuser::Filesystem for Port {
         _flags: fuser::OpenFlags,
         reply: fuser::ReplyOpen,
     ) {
-        let (asker, ino) = (asker(r), ino(number));
-        if let Some(fh) = self.fs.known_directory(asker, ino) {
-            return self.answer_open("opendir", (asker, ino), reply, fh);
-        }
-        self.answer("opendir", reply, move |fs| async move {
-            fs.unless_missed(asker, ino, fs.opendir(&Request::of(asker), ino).await)
-        });
+        self.open_directory(asker(r), ino(number), reply);
     }
 
     fn readdir(
@@ -384,6 +378,7 @@ impl fuser::Filesystem for Port {
         _flags: fuser::OpenFlags,
         reply: fuser::ReplyEmpty,
     ) {
+        self.fs.has_closed_directory(ino(number), fh(handle));
         self.release_open("releasedir", (ino(number), fh(handle)), reply);
     }
 

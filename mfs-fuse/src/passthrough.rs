@@ -174,6 +174,7 @@ const fn flags(keeps: Keeps) -> FopenFlags {
     match keeps {
         Keeps::Nothing => FopenFlags::FOPEN_DIRECT_IO,
         Keeps::Pages => FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_KEEP_CACHE),
+        Keeps::Preloads => FopenFlags::FOPEN_KEEP_CACHE.union(FopenFlags::FOPEN_NOFLUSH),
         Keeps::Reads => FopenFlags::FOPEN_KEEP_CACHE,
     }
 }

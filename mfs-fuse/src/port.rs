@@ -16,7 +16,9 @@ use crate::contain;
 use crate::fs::handle_map::{Fh, Leaving};
 use crate::fs::process::Asker;
 use crate::fs::turns::Turns;
-use crate::fs::{AttributedPage, Believed, MountedFs, Opened, Page, Request, WriteWay};
+use crate::fs::{
+    AttributedPage, Believed, MountedFs, Opened, OpenedDirectory, Page, Request, WriteWay,
+};
 use crate::passthrough::{OpenReply, Passthrough};
 use crate::reply::{self, AttrReply, Reply};
 
@@ -138,6 +140,12 @@ impl Port {
                 fs.unless_missed(asker, ino, fs.getattr_to_read(asker, ino, fh).await)
             });
         }
+        if self.fs.lists_old(ino, None) && asker.may_be_listing() {
+            return self.answer("getattr", reply, move |fs| async move {
+                fs.drop_listing(ino).await;
+                fs.getattr(&Request::of(asker), ino, None).await
+            });
+        }
         match self.fs.attr_at_once(asker, ino) {
             Some(known) if open.is_none() => Self::answer_known("getattr", reply, Ok(known)),
             Some(known) => {
@@ -151,6 +159,27 @@ impl Port {
                 fs.unless_missed(asker, ino, fs.getattr_anew(&Request::of(asker), ino, open).await)
             }),
         }
+    }
+
+    /// Opens a directory, at once if its home need not know.
+    pub(crate) fn open_directory(
+        &self,
+        asker: Asker,
+        ino: InodeNo,
+        reply: impl Reply<OpenedDirectory>,
+    ) {
+        if let Some(fh) = self.fs.known_directory(asker, ino) {
+            return self.answer_open(
+                "opendir",
+                (asker, ino),
+                reply,
+                self.fs.opened_directory(ino, fh),
+            );
+        }
+        self.answer("opendir", reply, move |fs| async move {
+            let fh = fs.unless_missed(asker, ino, fs.opendir(&Request::of(asker), ino).await)?;
+            Ok(fs.opened_directory(ino, fh))
+        });
     }
 
     /// Lists a directory, at once as far as it is remembered.
@@ -274,6 +303,7 @@ impl Port {
     ) {
         let removed = name.as_ref().ok();
         if let Some(work) = removed.and_then(|name| self.fs.unlink_later(asker, parent, name)) {
+            self.fs.has_removed_in(parent);
             Self::answer_known("unlink", reply, Ok(()));
             return self.begin(work);
         }
@@ -290,6 +320,9 @@ impl Port {
         access: Access,
         flags: OpenFlags,
     ) -> Option<Opened> {
+        if let Some(own) = self.fs.open_to_preload(asker, ino) {
+            return Some(own);
+        }
         match self.fs.known_open(asker, ino, access, flags) {
             None => self.fs.open_at_once(asker, ino, access, flags),
             Some(Ok(opened)) => Some(opened),

@@ -12,7 +12,7 @@ use mfs::types::{Attr, Errno, FileKind, InodeNo, LockOwner, SetTime, StatFs, Tim
 use crate::fs::handle_map::Fh;
 use crate::fs::inode_map::InodeMap;
 use crate::fs::process::Asker;
-use crate::fs::{AttributedPage, Believed, Page};
+use crate::fs::{AttributedPage, Believed, OpenedDirectory, Page};
 
 /// How long the kernel may believe an answer of which no lease says that it stays true, not at all.
 pub(crate) const TTL: Duration = Duration::ZERO;
@@ -85,8 +85,11 @@ replies! {
         let (start, end) = (lock.range.start, lock.range.end.min(i64::MAX as u64));
         self.locked(start, end, lock_type(lock.kind), lock.pid.cast_unsigned());
     };
-    fuser::ReplyOpen, Fh, |self, fh| {
-        self.opened(fuser::FileHandle(fh.0), fuser::FopenFlags::empty());
+    fuser::ReplyOpen, OpenedDirectory, |self, opened| {
+        // What another open uses stays in any case.
+        let mut flags = fuser::FopenFlags::FOPEN_KEEP_CACHE;
+        flags.set(fuser::FopenFlags::FOPEN_CACHE_DIR, opened.is_kept);
+        self.opened(FileHandle(opened.fh.0), flags);
     };
 }
 

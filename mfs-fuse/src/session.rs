@@ -6,6 +6,7 @@
 use std::ffi::{CString, OsStr};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::passthrough::Passthrough;
 use crate::port::Port;
 use crate::readers::Readers;
 use crate::request_size::{self, MAX_READ};
-use crate::{lengths, notice};
+use crate::{notice, own_mount};
 
 /// The type of these mounts, as findmnt(8) shows it.
 pub const FILE_SYSTEM_TYPE: &str = "fuse.mfs";
@@ -161,13 +162,19 @@ impl PageCache for KernelPages {
     }
 
     fn see_length(&self, ino: InodeNo) {
-        if let Err(error) = lengths::look(&self.mountpoint, ino) {
+        if let Err(error) = own_mount::look(&self.mountpoint, ino) {
             tracing::debug!(%ino, %error, "the kernel did not look how long a file is");
         }
     }
 
+    fn read_ahead(&self, ino: InodeNo, ranges: &[Range<u64>], opens: &mut (dyn FnMut(u32) + Send)) {
+        if let Err(error) = own_mount::read_ahead(&self.mountpoint, ino, ranges, opens) {
+            tracing::debug!(%ino, %error, "the kernel does not read ahead");
+        }
+    }
+
     fn length(&self, ino: InodeNo) -> Option<u64> {
-        lengths::taken(&self.mountpoint, ino).ok()
+        own_mount::taken(&self.mountpoint, ino).ok()
     }
 
     fn keeps(&self, ino: InodeNo, kept: bool) {
@@ -182,7 +189,7 @@ impl PageCache for KernelPages {
 impl NameCache for KernelNames {
     #[expect(clippy::disallowed_methods, reason = "the kernel tells nobody when its lock is free")]
     fn find(&self, parent: InodeNo, name: &FileName, tries: &AtomicU32) {
-        let Ok(directory) = lengths::open(&self.mountpoint, parent) else { return };
+        let Ok(directory) = own_mount::open(&self.mountpoint, parent) else { return };
         let begin = mfs::clock::now();
         while begin.elapsed() < LONGEST_LOOK {
             let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;

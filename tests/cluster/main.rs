@@ -22,6 +22,7 @@ mod made_later;
 mod mounting;
 mod name_space;
 mod power_cut;
+mod preloads;
 mod recalls;
 mod remembered;
 mod slow_node;

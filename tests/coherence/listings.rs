@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use libc::{O_DIRECTORY, O_RDONLY, SEEK_SET};
+use libc::{O_DIRECTORY, O_RDONLY, SEEK_CUR, SEEK_SET};
 use rustix::io::Errno;
 
 use super::actor::Actor;
@@ -14,6 +14,8 @@ cases! {
         a_removed_name_is_not_listed_any_more,
         a_rename_changes_the_listing_at_once,
         a_rewound_stream_shows_the_directory_anew,
+        nothing_of_a_half_read_stream_comes_back_after_it_was_rewound,
+        a_rewound_stream_shows_what_its_reader_has_removed,
         names_that_stay_are_listed_once_while_others_come_and_go,
         a_directory_that_is_removed_while_it_is_read_ends,
         a_directory_that_is_emptied_while_it_is_read_ends,
@@ -63,6 +65,38 @@ fn a_rewound_stream_shows_the_directory_anew(two: &Two<'_>) {
         b.seek(stream, 0, SEEK_SET).unwrap();
         b.entries(stream).unwrap()
     });
+}
+
+fn nothing_of_a_half_read_stream_comes_back_after_it_was_rewound(two: &Two<'_>) {
+    two.a.mkdir("d").unwrap();
+    names(20).iter().for_each(|name| two.a.put(&format!("d/{name}"), b"").unwrap());
+    let stream = two.b.open("d", O_RDONLY | O_DIRECTORY).unwrap();
+    // Four entries at most.
+    let short = 128;
+    let begun = std::iter::repeat_with(|| two.b.some_entries(stream, short).unwrap()).take(8);
+    let gone = begun.flatten().nth(7).unwrap();
+    two.a.unlink(&format!("d/{gone}")).unwrap();
+    for _ in 0..2 {
+        two.b.sees(19, |b| b.list("d").unwrap().len());
+    }
+    two.b.seek(stream, 0, SEEK_SET).unwrap();
+    two.b.some_entries(stream, short).unwrap();
+    let position = two.b.seek(stream, 0, SEEK_CUR).unwrap();
+    let rest = two.b.entries(stream).unwrap();
+    two.b.seek(stream, position, SEEK_SET).unwrap();
+    assert_eq!(two.b.entries(stream).unwrap(), rest);
+}
+
+fn a_rewound_stream_shows_what_its_reader_has_removed(two: &Two<'_>) {
+    two.a.mkdir("d").unwrap();
+    let mut left = BTreeSet::from_iter(names(3));
+    left.iter().for_each(|name| two.a.put(&format!("d/{name}"), b"").unwrap());
+    let stream = two.b.open("d", O_RDONLY | O_DIRECTORY).unwrap();
+    while !left.is_empty() {
+        assert_eq!(BTreeSet::from_iter(two.b.entries(stream).unwrap()), left);
+        two.b.unlink(&format!("d/{}", left.pop_first().unwrap())).unwrap();
+        two.b.seek(stream, 0, SEEK_SET).unwrap();
+    }
 }
 
 fn names_that_stay_are_listed_once_while_others_come_and_go(two: &Two<'_>) {

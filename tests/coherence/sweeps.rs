@@ -17,11 +17,20 @@ cases! {
         a_large_directory_of_the_own_node_is_remembered_after_one_look,
         a_huge_directory_is_not_listed_for_some_of_its_names,
         who_reads_all_over_a_file_gets_it_by_few_messages,
+        what_the_kernel_has_preloaded_is_as_new_as_its_file,
+        the_kernel_lists_an_unchanged_directory_by_itself,
+        a_change_is_listed_though_the_time_of_the_directory_is_set_back,
         what_was_read_is_removed_without_a_recall;
 }
 
 /// What was fetched ahead, and how much of it was used.
 const PREFETCHES: [&str; 2] = ["mfs_mount_prefetches_total", "mfs_mount_prefetches_used_total"];
+
+const REQUESTS: &str = "mfs_mount_requests_total";
+
+/// Python that opens the file `f` of 16 MiB, and knows its pages in no order.
+const ALL_OVER: &str = "import os; f = os.open('f', os.O_RDONLY); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_RANDOM)\n\
+    pages = [n * 2654435761 % 4096 for n in range(4096)]";
 
 /// Runs shell in the case's directory at its home.
 fn at_home(two: &Two<'_>, line: &str) -> String {
@@ -111,15 +120,63 @@ fn a_huge_directory_is_not_listed_for_some_of_its_names(two: &Two<'_>) {
 fn who_reads_all_over_a_file_gets_it_by_few_messages(two: &Two<'_>) {
     at_home(two, "seq -f %015.0f 0 1048575 >f");
     let quiet = Quiet::mount(two);
-    // Two pages of each mebibyte; then five more of the last and of the first, which is too few for either by itself.
-    let program = "import os; f = os.open('f', os.O_RDONLY); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_RANDOM)\n\
-        pages = [256 * m + p for p in (9, 5) for m in range(16)] + [256 * m + p for m in (15, 0) for p in range(90, 40, -10)]\n\
-        for at in pages: assert int(os.pread(f, 15, at << 12)) == at << 8";
-    let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{program}\""))));
-    assert!(sent["Read"] <= 32 + 2, "42 readings took {sent:?}");
-    // Every page is the right one, whether it came by itself or with its mebibyte.
-    let all = program.replace("in pages:", "in (n * 2654435761 % 4096 for n in range(4096)):");
-    quiet.run(&format!("python3 -c \"{all}\""));
+    let program =
+        format!("{ALL_OVER}\nfor at in pages: assert int(os.pread(f, 15, at << 12)) == at << 8");
+    let mut requests = 0;
+    let sent = quiet
+        .sent_by(|| [requests] = quiet.raised_by(&format!("python3 -c \"{program}\""), [REQUESTS]));
+    // Each page that came by itself divides its mebibyte. Without fetching the whole file eight of each would: 272 messages.
+    assert!(sent["Read"] < 200, "4,096 readings took {sent:?}");
+    assert!(requests < 1_000, "4,096 readings took {requests} requests of the kernel");
+}
+
+/// Written through another mount after ever more readings, so that this meets preloads at all their steps.
+fn what_the_kernel_has_preloaded_is_as_new_as_its_file(two: &Two<'_>) {
+    let counts = ["32", "33", "36", "99"];
+    at_home(
+        two,
+        &format!("for n in {}; do mkdir $n && truncate -s 16M $n/f; done", counts.join(" ")),
+    );
+    let quiet = Quiet::mount(two);
+    for count in counts {
+        let program = format!(
+            "{ALL_OVER}\n\
+            for at in pages[:{count}]: assert os.pread(f, 1, at << 12) == bytes(1)\n\
+            other, some = os.open('{}/{count}/f', os.O_WRONLY), range(77, 4096, 256)\n\
+            for at in some: os.pwrite(other, b'n', at << 12)\n\
+            os.close(other)\n\
+            for at in some: assert os.pread(f, 1, at << 12) == b'n'",
+            two.through("/mfs").display()
+        );
+        quiet.run(&format!("cd {count} && python3 -c \"{program}\""));
+    }
+}
+
+/// Opening and releasing are left of five requests.
+fn the_kernel_lists_an_unchanged_directory_by_itself(two: &Two<'_>) {
+    at_home(two, "bash -c 'mkdir {1..10} && touch {1..10}/{1..5}'");
+    let line = "python3 -c 'import os; assert all(len(os.listdir(str(1 + n % 10))) == 5 for n in range(500))'";
+    for node in [two.node_of_a(), two.home().0] {
+        let [requests] = Quiet::mount_at(node, two)
+            .raised_by(&format!("ls -l >/dev/null && {line}"), [REQUESTS]);
+        assert!(requests < 2_000, "500 listings took {requests} requests of the kernel");
+    }
+}
+
+/// As rsync(1) and tar(1) do it; the kernel would go by that time alone. By its name it is opened anew, by a descriptor rewound.
+fn a_change_is_listed_though_the_time_of_the_directory_is_set_back(two: &Two<'_>) {
+    at_home(two, "mkdir anew rewound && touch -d @1000 anew rewound");
+    // After the pause it is leased again, and by the looks the kernel could be lent its attributes.
+    let program = format!(
+        "import os, time; names = 'anew', 'rewound'; ways = 'anew', os.open('rewound', os.O_RDONLY)\n\
+        print(*map(os.listdir, ways))\n\
+        for there in ('{}/' + name for name in names): os.mknod(there + '/new'); os.utime(there, (1000, 1000))\n\
+        time.sleep(1.2); [(os.listdir(name), os.stat(name)) for name in 2 * names]\n\
+        print(*map(os.listdir, ways))",
+        two.through("/mfs").display()
+    );
+    let said = Quiet::mount(two).run(&format!("python3 -c \"{program}\""));
+    assert_eq!(said, "[] []\n['new'] ['new']");
 }
 
 /// A recall would be a second round trip for each.

@@ -54,6 +54,7 @@ impl MountedFs {
         let Some(Subject::File { node, home, .. }) = self.inodes.forget(ino, lookups) else {
             return false;
         };
+        self.forget_listing(ino);
         self.cache.node(node).forgotten(home);
         self.cache.pages.forgotten((node, home));
         self.cache.pages.is_leased((node, home)) && self.forgotten.add(node, home)

@@ -57,6 +57,8 @@ pub enum Keeps {
     Pages,
     /// They are leased and stay, and are read, too: who only reads finds in them what it would be answered.
     Reads,
+    /// They stay as they are, and more are read: the open is the mount's own (`preloads`).
+    Preloads,
 }
 
 // === impl WriteWay ===
@@ -175,10 +177,14 @@ impl MountedFs {
         (offset, size): (u64, u32),
         pages: bool,
     ) -> Result<Bytes, Errno> {
+        let reader = self.preloaded_for(fh);
+        // The thread that has asked for a preload is gone.
+        let (fh, asker) = reader.map_or((fh, asker), |fh| (fh, Asker { tid: 0, ..asker }));
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         self.settle_backlog(asker, open).await?;
-        if self.fetch_around(&handle, asker, (offset, size), pages).await
+        if reader.is_none()
+            && self.fetch_around((fh, &handle), asker, (offset, size), pages).await
             && let Some(known) = self.known_read(fh, (offset, size), pages)
         {
             return Ok(known);
@@ -358,6 +364,7 @@ impl MountedFs {
     /// The last descriptor was closed: the open is no more, though its home is told only by `release`. At
     /// once, since close(2) does not wait for it and the next request may depend on it.
     pub fn let_go(&self, fh: Fh) -> Option<Leaving> {
+        self.end_preload(fh);
         self.conflicts.forget(fh);
         if let Some(handle) = self.handles.find(fh)
             && let Some(open) = handle.as_open()

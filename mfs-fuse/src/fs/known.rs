@@ -145,8 +145,9 @@ impl MountedFs {
             && cache.doubts(since_boot(), home, Duration::ZERO).is_empty();
         match may_lend.then(|| cache.lend(since_boot(), home, attr.ino)).flatten() {
             Some((latest, time)) => {
-                let time = self.believed_for((node, home), time);
-                (Attr { ino: attr.ino, ..latest }, Believed { attr: time, name })
+                let attr = Attr { ino: attr.ino, ..latest };
+                let time = self.believed_for((node, home), &attr, time);
+                (attr, Believed { attr: time, name })
             }
             None => (attr, Believed { name, ..Believed::NOTHING }),
         }
@@ -209,7 +210,9 @@ impl MountedFs {
         };
         let (attr, time) =
             counted(Ask::GetAttr, &self.cache.node(node), |cache, now| cache.lend(now, home, ino))?;
-        Some((Attr { ino, ..attr }, self.believed_for((node, home), time)))
+        let attr = Attr { ino, ..attr };
+        let time = self.believed_for((node, home), &attr, time);
+        Some((attr, time))
     }
 
     /// [`Self::readlink`] of what is remembered.
@@ -286,7 +289,13 @@ impl MountedFs {
         let open = handle.as_open()?;
         let (mut page, from) = Page::begin(ino, offset);
         let mut listed = open.listing.try_lock().ok()?;
-        self.go_on(open, asker, &mut listed, from?, &mut page).then_some(page)
+        let (from, keeping) = (from?, self.begin_keeping(ino, fh, offset));
+        let is_known = self.go_on(open, asker, &mut listed, from, &mut page);
+        self.end_keeping(ino, keeping, is_known.then_some(&listed));
+        if is_known && page.entries.is_empty() {
+            self.has_listed_all(ino, fh);
+        }
+        is_known.then_some(page)
     }
 
     /// Whether a descriptor may be closed without anything to be done: nobody has a lock that would go with it, and it was

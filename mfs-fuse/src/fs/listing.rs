@@ -83,6 +83,7 @@ impl MountedFs {
             Handle::Synthetic(entries) => page.add_synthetic(entries, from),
             Handle::Open(open) => {
                 let mut listed = open.listing.lock().await;
+                let keeping = self.begin_keeping(ino, fh, offset);
                 let mut is_known = self.go_on(open, asker, &mut listed, from, &mut page);
                 let mut flight = None;
                 if !is_known && from == 0 && self.cache.node(open.node).is_granting() {
@@ -100,6 +101,7 @@ impl MountedFs {
                     self.fetch_next(&handle, asker, &mut listed);
                     self.go_on(open, asker, &mut listed, from, &mut page);
                 }
+                self.end_keeping(ino, keeping, Some(&listed));
                 drop(flight);
                 self.prefetch(asker, ino);
             }

@@ -5,8 +5,9 @@
 //!
 //! Lock order: `InodeMap::inner`, `HandleMap::inner`, `Nodes::roots`, the locks of `cache`, the tables of
 //! `Selections`, `Misses::by_thread`, `Moves::found`, `Forgotten::files`, `Growing::open`, `Points::found`,
-//! `Bound::names`, `Conflicts::untold`, `Backlog::inner`, the tables of `Later` and `Traffic::carried` are leaves; no two of them are held together, and
+//! `Bound::names`, `Conflicts::untold`, `Backlog::inner`, `Preloads::inner`, the tables of `Later` and `Traffic::carried` are leaves; no two of them are held together, and
 //! none across an `.await`. `WriteBehind::files` is held while `cache` is asked, and before all of its locks; `Unmade::state` before all these.
+//! `KeptListings` comes before `InodeMap::inner` and the locks of `cache`.
 
 mod ahead;
 mod attributed;
@@ -29,6 +30,7 @@ mod home_open;
 pub mod inode_map;
 mod io;
 mod job;
+mod kept_listings;
 mod known;
 pub mod later;
 mod listing;
@@ -44,6 +46,7 @@ mod own_reads;
 pub mod pages;
 mod points;
 mod prefetch;
+mod preloads;
 pub mod process;
 pub mod remote;
 mod removed;
@@ -70,9 +73,12 @@ use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, NodeId,
 pub use self::attributed::AttributedPage;
 pub use self::backing::Terms;
 pub use self::io::{Keeps, Opened, WriteWay};
+use self::kept_listings::KeptListings;
+pub use self::kept_listings::OpenedDirectory;
 pub use self::known::Believed;
 pub use self::listing::Page;
 pub use self::moved::NameCache;
+use self::preloads::Preloads;
 
 use self::ahead::Unfinished;
 use self::backing::{Backing, Origin};
@@ -117,6 +123,8 @@ pub struct MountedFs {
     unmade: UnmadeFiles,
     flights: Flights,
     prefetches: Prefetches,
+    preloads: Preloads,
+    kept_listings: KeptListings,
     unfinished: Unfinished,
     moves: Moves,
     points: Points,
@@ -200,6 +208,8 @@ impl MountedFs {
             unmade: UnmadeFiles::default(),
             flights: Flights::default(),
             prefetches: Prefetches::default(),
+            preloads: Preloads::default(),
+            kept_listings: KeptListings::default(),
             unfinished: Unfinished::default(),
             moves: Moves::default(),
             points: Points::default(),

@@ -272,6 +272,7 @@ impl MountedFs {
             op::Unlink { parent: directory, name: removed, known: change.known(), returns }
         };
         self.remove(request, &place, &name, unlink).await?;
+        self.has_removed_in(parent);
         let (cache, now, uid) = (self.cache.node(place.node), since_boot(), request.asker.uid);
         if cache.defers(now, uid) && !cache.removes_later(now, uid, place.reached()) {
             // With a listing comes the lease to remove the others later. Who has it and was too fast waits for this one alone.
@@ -288,10 +289,15 @@ impl MountedFs {
         name: FileName,
     ) -> Result<(), Errno> {
         let place = self.directory(request, parent).await?;
-        let (parent, removed) = (place.file.clone(), name.clone());
-        let remove =
-            |change: &Changing| op::RemoveDir { parent, name: removed, known: change.known() };
-        self.remove(request, &place, &name, remove).await
+        let (directory, removed) = (place.file.clone(), name.clone());
+        let remove = |change: &Changing| op::RemoveDir {
+            parent: directory,
+            name: removed,
+            known: change.known(),
+        };
+        self.remove(request, &place, &name, remove).await?;
+        self.has_removed_in(parent);
+        Ok(())
     }
 
     /// Renames as one step; EXDEV between nodes.

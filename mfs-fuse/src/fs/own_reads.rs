@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use mfs::clock::since_boot;
 use mfs::types::op;
-use mfs::types::{Access, Attr, Errno, InodeNo, OpenFlags};
+use mfs::types::{Access, Attr, Errno, FileKind, InodeNo, OpenFlags};
 
 use super::backing::{Backing, Origin};
 use super::cache::NodeCache;
@@ -61,9 +61,12 @@ impl MountedFs {
             && self.cache.pages.is_settled(key)
     }
 
-    /// How long the kernel may believe the attributes of a file, of `time`.
-    pub(super) fn believed_for(&self, key: Key, time: Duration) -> Duration {
-        let asks = !time.is_zero() && self.cache.pages.is_open(key) && !self.reads_unasked(key);
+    /// How long the kernel may believe the attributes of a file, which bear its number of it; of `time`.
+    pub(super) fn believed_for(&self, key: Key, attr: &Attr, time: Duration) -> Duration {
+        let asks = match attr.kind {
+            FileKind::Directory => self.lists_old(attr.ino, Some(attr.mtime)),
+            _ => self.cache.pages.is_open(key) && !self.reads_unasked(key),
+        };
         if asks { Duration::ZERO } else { time }
     }
 

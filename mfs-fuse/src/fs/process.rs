@@ -189,6 +189,13 @@ impl Asker {
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| OPENS.contains(&call))
     }
 
+    /// Whether the thread is in getdents(2). `true` also where it cannot be read.
+    pub fn may_be_listing(self) -> bool {
+        // The last two are the same for programs of 32 bits.
+        const LISTS: [i64; 4] = [libc::SYS_getdents, libc::SYS_getdents64, 141, 220];
+        self.tid == 0 || self.system_call().is_none_or(|(call, _)| LISTS.contains(&call))
+    }
+
     /// Whether the thread only wants to be told attributes, by stat(2) and its like; all else that has the kernel ask
     /// for them goes on by what the kernel then knows. The threads of this process only want to be told.
     pub fn only_looks(self) -> bool {

@@ -1,5 +1,6 @@
 //! Fetching more of a file than a reading asks for, where it is read piece by piece: what comes next, or a stretch of
-//! it that is read here and there, takes one message then. What is fetched is remembered as what was read is.
+//! it that is read here and there, takes one message then. What is fetched is remembered as what was read is, or kept by
+//! the kernel (`preloads`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use mfs::types::op;
 use super::MountedFs;
 use super::backing::Backing;
 use super::cache::{First, STRETCH};
-use super::handle_map::Handle;
+use super::handle_map::{Fh, Handle};
 use super::process::Asker;
 
 /// A reading for the page cache of at least so many bytes is part of many: the kernel reads ahead by itself.
@@ -22,7 +23,7 @@ impl MountedFs {
     /// Fetches what is worth it before a reading is answered. Whether it may be remembered now.
     pub(super) async fn fetch_around(
         self: &Arc<Self>,
-        handle: &Arc<Handle>,
+        (fh, handle): (Fh, &Arc<Handle>),
         asker: Asker,
         (offset, size): (u64, u32),
         pages: bool,
@@ -37,7 +38,10 @@ impl MountedFs {
         // It may concern so many stretches; what is not there then is read by itself.
         for _ in 0..=u64::from(size).div_ceil(STRETCH) {
             let wanted = (offset, size as usize);
-            let Some(plan) = cache.plan(since_boot(), open.home, wanted) else { break };
+            let Some(mut plan) = cache.plan(since_boot(), open.home, wanted, pages) else { break };
+            if matches!(plan.first, First::Preload) {
+                plan.ahead = self.preload((open.ino, fh), plan.ahead).await;
+            }
             is_fetched |= !plan.ahead.is_empty();
             for fetch in plan.ahead {
                 // Whoever asked is not waited for, and may be gone before it is there.
@@ -51,12 +55,14 @@ impl MountedFs {
             match plan.first {
                 First::Nothing => break,
                 // Its home need not lease again what is leased, and so answers sooner.
-                First::Itself if pages && self.cache.pages.is_leased((open.node, open.home)) => {
+                First::Itself | First::Preload
+                    if pages && self.cache.pages.is_leased((open.node, open.home)) =>
+                {
                     self.fetch_bytes(handle, asker, offset..offset.saturating_add(size.into()))
                         .await;
                     return true;
                 }
-                First::Itself => break,
+                First::Itself | First::Preload => break,
                 First::Wait(mut over) => {
                     let _ = over.changed().await; // dropped: it is over
                 }

@@ -45,8 +45,9 @@ impl Contents {
         if is_due { None } else { self.find(offset, size) }
     }
 
-    /// What is to be fetched before a reading is answered, and besides; contents have `room` bytes.
-    pub(super) fn plan(&mut self, offset: u64, size: usize, room: usize) -> Plan {
+    /// What is to be fetched before a reading is answered, and besides; contents have `room` bytes. `pages`: the kernel keeps what
+    /// it gets.
+    pub(super) fn plan(&mut self, offset: u64, size: usize, room: usize, pages: bool) -> Plan {
         let stop = self.end.min(offset.saturating_add(size as u64));
         let mut at = offset;
         while at < stop {
@@ -54,7 +55,7 @@ impl Contents {
             if self.find(at, (next - at) as usize).is_none() {
                 let follows = at > 0 && self.find(at - 1, 1).is_some();
                 // Other files want some, too.
-                let extent = Extent { end: self.end, fits: self.end <= room as u64 / 2 };
+                let extent = Extent { end: self.end, fits: self.end <= room as u64 / 2, pages };
                 return self.pattern.missed(at, follows, extent, |at| self.pieces.has(at));
             }
             at = next;
@@ -147,7 +148,7 @@ impl Pieces for BTreeMap<u64, Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::pattern::First;
+    use super::super::pattern::{Fetch, First};
     use super::*;
 
     const ROOM: usize = 8 << 20;
@@ -217,7 +218,7 @@ mod tests {
             if contents.read(at, size).is_some() {
                 continue;
             }
-            let plan = contents.plan(at, size, room);
+            let plan = contents.plan(at, size, room, false);
             for fetch in plan.first.into_fetch().into_iter().chain(plan.ahead) {
                 let zeros = vec![0; (fetch.range.end - fetch.range.start) as usize];
                 contents.add(fetch.range.start, &zeros.into(), usize::MAX);
@@ -270,12 +271,33 @@ mod tests {
     }
 
     #[test]
+    fn the_kernel_is_to_preload_each_stretch_once_and_no_reading_waits_for_that() {
+        let mut contents = Contents::new(16 * STRETCH);
+        let mut miss = |stretch| {
+            let plan = contents.plan(stretch * STRETCH + 4_096, 4_096, 4 * ROOM, true);
+            match plan.first {
+                First::Preload => assert!(!plan.ahead.is_empty()),
+                First::Itself => assert!(plan.ahead.is_empty()),
+                first => panic!("{first:?}"),
+            }
+            plan.ahead
+        };
+        let stretches = |fetches: Vec<Fetch>| -> Vec<_> {
+            fetches.iter().map(|fetch| fetch.range.start / STRETCH).collect()
+        };
+        let under_way = (1..16).chain(0..16).chain(0..16).flat_map(&mut miss).collect();
+        assert_eq!(stretches(under_way), [0, 1, 2, 3, 4, 5, 6, 7]);
+        assert_eq!(stretches(miss(12)), [12, 13, 14, 15, 8, 9, 10, 11]);
+        assert!(miss(3).is_empty(), "a page that the kernel has let go comes by itself");
+    }
+
+    #[test]
     fn who_reads_all_over_is_answered_while_few_stretches_are_under_way() {
         let mut contents = Contents::new(16 * STRETCH);
         let mut under_way = Vec::new();
         // The 32nd reading is of the first stretch; the second is under way then.
         for stretch in (1..16).chain(0..16).chain([0]).chain(2..16) {
-            let plan = contents.plan(stretch * STRETCH + 4_096, 4_096, 4 * ROOM);
+            let plan = contents.plan(stretch * STRETCH + 4_096, 4_096, 4 * ROOM, false);
             assert!(matches!(plan.first, First::Itself), "{:?}", plan.first);
             under_way.extend(plan.ahead);
         }

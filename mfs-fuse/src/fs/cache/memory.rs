@@ -183,8 +183,9 @@ impl Memory {
         offset: u64,
         size: usize,
         room: usize,
+        pages: bool,
     ) -> Option<Plan> {
-        Some(self.get(ino)?.contents.as_mut()?.plan(offset, size, room))
+        Some(self.get(ino)?.contents.as_mut()?.plan(offset, size, room, pages))
     }
 
     pub(super) fn target(&mut self, ino: InodeNo) -> Option<Bytes> {

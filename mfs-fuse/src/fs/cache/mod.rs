@@ -44,7 +44,7 @@ pub use self::deferred::Deferred;
 pub use self::names::NamedAt;
 use self::node::Outstanding;
 pub use self::node::{Collecting, NodeCache, Reached};
-pub(super) use self::pattern::{First, STRETCH};
+pub(super) use self::pattern::{Fetch, First, STRETCH};
 pub use self::proofs::Proven;
 pub(super) use self::squashed::Permission;
 pub(super) use self::sweep::Cursor;

@@ -457,15 +457,16 @@ impl NodeCache {
         self.known(now, (ino, Leases::HANDLE), |memory| memory.read(ino, offset, size))
     }
 
-    /// What is to be fetched for a reading, if the file may be read from memory.
+    /// What is to be fetched for a reading, if the file may be read from memory. `pages`: the kernel keeps what it gets.
     pub(in crate::fs) fn plan(
         &self,
         now: Duration,
         ino: InodeNo,
         (offset, size): (u64, usize),
+        pages: bool,
     ) -> Option<Plan> {
         let room = self.room.load(Relaxed);
-        self.known(now, (ino, Leases::HANDLE), |memory| memory.plan(ino, offset, size, room))
+        self.known(now, (ino, Leases::HANDLE), |memory| memory.plan(ino, offset, size, room, pages))
     }
 
     /// To be taken before a file is read that is remembered, if what comes is to be remembered, too: it is,

@@ -3,9 +3,9 @@
 //! A file is fetched in stretches. Who reads on gets the rest of a stretch by one message, and the next ones before
 //! they are asked for; who reads here and there, all of a stretch when several readings of it took a message each.
 //! Who has read all over a file is taken to go on with that: the file comes in the background, and he waits for no
-//! stretch but one that is under way anyhow.
+//! stretch but one that is under way anyhow. What is fetched for readings here and there goes into the kernel's cache, if they do.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use tokio::sync::watch;
@@ -21,6 +21,9 @@ const FOLLOWING: u32 = 4;
 
 /// How many stretches are fetched ahead of who reads on.
 const AHEAD: u64 = 2;
+
+/// How many the kernel preloads at a time. More are begun when half of them have come: it is told of several together.
+const PRELOADS: usize = 8;
 
 /// A file is read all over when so many readings for each of its stretches took a message: together they have cost about
 /// an eighth of what the file does.
@@ -38,6 +41,8 @@ pub(super) struct Pattern {
     /// By stretch, what its readings weigh.
     missed: HashMap<u64, u32>,
     under_way: HashMap<u64, watch::Receiver<()>>,
+    /// The stretches that the kernel was to preload; it may have let them go since.
+    preloaded: HashSet<u64>,
     /// When a reading gets as far as this, more is to be fetched.
     due: Option<u64>,
     /// How many readings here and there took a message.
@@ -53,6 +58,8 @@ pub(super) struct Extent {
     pub end: u64,
     /// There is room for all of it.
     pub fits: bool,
+    /// It is read into the kernel's cache.
+    pub pages: bool,
 }
 
 /// What is to be done for a reading.
@@ -71,6 +78,8 @@ pub(in crate::fs) enum First {
     Nothing,
     /// It is read by itself.
     Itself,
+    /// The same, when the kernel was told to preload what is fetched meanwhile.
+    Preload,
     /// Somebody else fetches it; over when that is.
     Wait(watch::Receiver<()>),
     /// It is fetched with more.
@@ -106,15 +115,18 @@ impl Pattern {
         &mut self,
         at: u64,
         follows: bool,
-        Extent { end, fits }: Extent,
+        Extent { end, fits, pages }: Extent,
         knows: impl Fn(u64) -> bool,
     ) -> Plan {
         let stretch = at / STRETCH;
         if let Some(over) = self.is_under_way(stretch) {
-            return Plan { first: First::Wait(over), ahead: Vec::new() };
+            // A preload brings nothing here, and may wait for a recall that waits for this reading.
+            let first =
+                if self.preloaded.contains(&stretch) { First::Itself } else { First::Wait(over) };
+            return Plan { first, ahead: Vec::new() };
         }
         if !follows && fits && self.is_all_over(end) {
-            return self.fetch_near(stretch, end, knows);
+            return self.fetch_near(stretch, end, pages, knows);
         }
         if self.missed.len() >= MANY {
             self.missed.clear();
@@ -126,6 +138,9 @@ impl Pattern {
             return Plan { first: First::Itself, ahead: Vec::new() };
         }
         self.missed.remove(&stretch);
+        if pages && !follows {
+            return Plan { first: First::Preload, ahead: vec![self.preload(stretch, end)] };
+        }
         let from = if follows { at } else { stretch * STRETCH };
         let first = First::Fetch(self.fetch(stretch, from, end));
         let ahead = if follows { self.go_ahead(stretch, end, knows) } else { Vec::new() };
@@ -138,27 +153,46 @@ impl Pattern {
         self.scattered += u64::from(self.earned == 0);
         if self.scattered >= (ALL_OVER * stretches).max(WORTH.into()) {
             (self.scattered, self.earned) = (0, stretches);
+            self.forget_preloaded();
         }
         self.earned > 0
     }
 
     /// Keeps the wire busy with stretches that are not known, from one that is missed on. The reading does not wait for them:
     /// by itself it takes a tenth of the time.
-    fn fetch_near(&mut self, stretch: u64, end: u64, knows: impl Fn(u64) -> bool) -> Plan {
+    fn fetch_near(
+        &mut self,
+        stretch: u64,
+        end: u64,
+        pages: bool,
+        knows: impl Fn(u64) -> bool,
+    ) -> Plan {
         self.under_way.retain(|_, over| over.has_changed().is_ok());
+        let most = match pages {
+            true if self.under_way.len() > PRELOADS / 2 => 0,
+            true => PRELOADS,
+            false => AHEAD as usize,
+        };
         let stretches = end.div_ceil(STRETCH);
         let mut ahead = Vec::new();
         for other in (0..NEAR.min(stretches)).map(|step| (stretch + step) % stretches) {
-            if self.under_way.len() as u64 >= AHEAD {
+            if self.under_way.len() >= most {
                 break;
             }
-            let is_wanted = other == stretch || !knows(other * STRETCH);
+            let is_there =
+                if pages { self.preloaded.contains(&other) } else { knows(other * STRETCH) };
+            let is_wanted = other == stretch || !is_there;
             if is_wanted && !self.under_way.contains_key(&other) {
-                ahead.push(self.fetch(other, other * STRETCH, end));
+                ahead.push(if pages {
+                    self.preload(other, end)
+                } else {
+                    self.fetch(other, other * STRETCH, end)
+                });
             }
         }
         self.earned = self.earned.saturating_sub(ahead.len() as u64);
-        Plan { first: First::Itself, ahead }
+        let first = if pages && !ahead.is_empty() { First::Preload } else { First::Itself };
+        Plan { first, ahead }
     }
 
     /// Fetches what comes after a stretch that is being read.
@@ -178,7 +212,23 @@ impl Pattern {
     fn fetch(&mut self, stretch: u64, from: u64, end: u64) -> Fetch {
         let (over, under_way) = watch::channel(());
         self.under_way.insert(stretch, under_way);
+        self.preloaded.remove(&stretch);
         Fetch { range: from..end.min((stretch + 1) * STRETCH), _over: over }
+    }
+
+    fn preload(&mut self, stretch: u64, end: u64) -> Fetch {
+        if self.preloaded.len() >= MANY {
+            self.forget_preloaded();
+        }
+        let fetch = self.fetch(stretch, stretch * STRETCH, end);
+        self.preloaded.insert(stretch);
+        fetch
+    }
+
+    /// But for those that are under way.
+    fn forget_preloaded(&mut self) {
+        self.under_way.retain(|_, over| over.has_changed().is_ok());
+        self.preloaded.retain(|stretch| self.under_way.contains_key(stretch));
     }
 
     fn is_under_way(&mut self, stretch: u64) -> Option<watch::Receiver<()>> {
@@ -199,7 +249,7 @@ impl First {
     pub(super) fn into_fetch(self) -> Option<Fetch> {
         match self {
             Self::Fetch(fetch) => Some(fetch),
-            Self::Nothing | Self::Itself | Self::Wait(_) => None,
+            Self::Nothing | Self::Itself | Self::Preload | Self::Wait(_) => None,
         }
     }
 }

@@ -398,6 +398,8 @@ impl PageCache for Kernel {
 
     fn expire(&self, _: InodeNo, _: &FileName) {}
 
+    fn read_ahead(&self, _: InodeNo, _: &[std::ops::Range<u64>], _: &mut (dyn FnMut(u32) + Send)) {}
+
     fn see_length(&self, _: InodeNo) {}
 
     fn length(&self, _: InodeNo) -> Option<u64> {

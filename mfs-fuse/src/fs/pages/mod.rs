@@ -56,6 +56,10 @@ pub trait PageCache: Send + Sync + std::fmt::Debug {
     /// way.
     fn drop_pages(&self, ino: InodeNo, from: u64, length: u64);
 
+    /// Has the kernel begin to read these bytes of a file, which is opened for that by the thread that `opens` is told of. Blocks
+    /// until that is answered.
+    fn read_ahead(&self, ino: InodeNo, ranges: &[Range], opens: &mut (dyn FnMut(u32) + Send));
+
     /// Has the kernel ask how long a file is. Blocks until it is answered.
     fn see_length(&self, ino: InodeNo);
 

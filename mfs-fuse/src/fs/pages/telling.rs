@@ -1,4 +1,4 @@
-//! What the kernel is told without being asked: to ask again for attributes, and to look up names anew.
+//! What the kernel is told without being asked: to ask again for attributes, to look up names anew, to read ahead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use mfs::types::{FileName, InodeNo};
 
 use super::expiry::Expiry;
+use super::file::Range;
 use super::{Pages, apart};
 use crate::fs::cache::NamedAt;
 
@@ -107,6 +108,18 @@ impl Pages {
             };
             Expiry::run(names.into_iter().map(|name| (name.1.parent, name)), expire, then);
         });
+    }
+
+    /// See [`PageCache::read_ahead`](super::PageCache::read_ahead).
+    pub fn read_ahead(&self, ino: InodeNo, ranges: &[Range], opens: &mut (dyn FnMut(u32) + Send)) {
+        if let Some(kernel) = self.kernel.get() {
+            kernel.read_ahead(ino, ranges, opens);
+        }
+    }
+
+    /// Has the kernel drop the listing that it keeps of a directory. Blocks while that is being read.
+    pub fn drop_listing(&self, ino: InodeNo) {
+        self.drop_pages(ino, &(0..u64::MAX));
     }
 
     /// Has the kernel look up names in directories before it follows them again. Blocks.

@@ -1,4 +1,4 @@
-//! open_by_handle_at(2) in a FUSE mount.
+//! open_by_handle_at(2) in a FUSE mount, and close_range(2).
 #![allow(unsafe_code)]
 
 use std::ffi::{c_int, c_long};
@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 use mfs::types::InodeNo;
+use rustix::fs::OFlags;
 
 /// `FILEID_INO64_GEN` of include/linux/exportfs.h: a number of 64 bits, the higher half first, and a generation.
 const KIND: c_int = 0x81;
@@ -19,11 +20,15 @@ struct Handle {
     generation: u32,
 }
 
-/// Opens (O_PATH) the file of the mount that `mount` is open on (not O_PATH). Needs CAP_DAC_READ_SEARCH.
+/// Opens the file of the mount that `mount` is open on (not O_PATH). Needs CAP_DAC_READ_SEARCH.
 ///
 /// # Errors
 /// ESTALE if the kernel does not have it in memory.
-pub(super) fn open_by_number(mount: BorrowedFd<'_>, ino: InodeNo) -> io::Result<OwnedFd> {
+pub(super) fn open_by_number(
+    mount: BorrowedFd<'_>,
+    ino: InodeNo,
+    how: OFlags,
+) -> io::Result<OwnedFd> {
     let number = [(ino.get() >> 32) as u32, ino.get() as u32];
     // This mount gives all of its files the generation 0.
     let mut handle = Handle { len: 12, kind: KIND, number, generation: 0 };
@@ -33,7 +38,7 @@ pub(super) fn open_by_number(mount: BorrowedFd<'_>, ino: InodeNo) -> io::Result<
             libc::SYS_open_by_handle_at,
             c_long::from(mount.as_raw_fd()),
             &raw mut handle,
-            c_long::from(libc::O_PATH | libc::O_CLOEXEC),
+            c_long::from((how | OFlags::CLOEXEC).bits()),
         )
     };
     if fd < 0 {
@@ -41,4 +46,20 @@ pub(super) fn open_by_number(mount: BorrowedFd<'_>, ino: InodeNo) -> io::Result<
     }
     // SAFETY: the call just returned this descriptor, and nobody else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
+}
+
+/// Leaves the calling thread no descriptors but the standard streams; the other threads keep theirs.
+///
+/// # Preconditions
+/// To its end the thread uses only descriptors that it opens after this: it neither logs nor wakes a task.
+///
+/// # Errors
+/// Those of close_range(2), since Linux 5.9.
+pub(super) fn give_up_descriptors() -> io::Result<()> {
+    let [first, last, flags] = [3, u32::MAX, libc::CLOSE_RANGE_UNSHARE].map(c_long::from);
+    // SAFETY: it takes no pointer, and closes nothing in the table that the owners of descriptors use.
+    match unsafe { libc::syscall(libc::SYS_close_range, first, last, flags) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }

@@ -1,0 +1,102 @@
+//! `Preloads`: stretches of a file that is read here and there, brought into the kernel's own cache before they are asked for.
+//!
+//! From the mount's memory each of their pages would still take a request, and then be there twice. So the mount opens the file
+//! as a program does, and has the kernel read ahead. That open stands for the program's: its READs are served as those of the
+//! program are, with its rights and under its leases. The kernel releases it when the last of them is answered.
+//!
+//! Not FUSE_NOTIFY_STORE: that waits for pages which wait for a recall, and overwrites what was stored through a mapping.
+//!
+//! Lock order: `Preloads::inner` is a leaf.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mfs::failpoint::{self, Point};
+use mfs::sync::Mutex;
+use mfs::types::InodeNo;
+
+use super::cache::Fetch;
+use super::handle_map::Fh;
+use super::process::Asker;
+use super::{Keeps, MountedFs, Opened};
+
+/// Set in the numbers of such opens, so that all others are told from them without a lock.
+const MARK: u64 = 1 << 63;
+
+/// How long a reading waits until the kernel has been told. Opening may wait for a recall, and that for the page being read.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Those that are under way.
+#[derive(Debug, Default)]
+pub(super) struct Preloads {
+    inner: Mutex<Inner>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// By the thread of this process that is about to open the file.
+    opening: HashMap<u32, Preload>,
+    open: HashMap<Fh, Preload>,
+}
+
+#[derive(Debug)]
+struct Preload {
+    /// The program's open.
+    reader: Fh,
+    fetches: Vec<Fetch>,
+}
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// Has the kernel begin to read stretches for an open. Gives them back if it cannot, as after `umount -l`.
+    ///
+    /// To be awaited while a reading of that open is unanswered: a file that the mount has open keeps it from being unmounted.
+    pub(super) async fn preload(
+        self: &Arc<Self>,
+        (ino, reader): (InodeNo, Fh),
+        fetches: Vec<Fetch>,
+    ) -> Vec<Fetch> {
+        let fs = Arc::clone(self);
+        let telling = tokio::task::spawn_blocking(move || {
+            let ranges: Vec<_> = fetches.iter().map(|fetch| fetch.range.clone()).collect();
+            let (mut left, mut opener) = (Some(Preload { reader, fetches }), 0);
+            fs.cache.pages.read_ahead(ino, &ranges, &mut |tid| {
+                opener = tid;
+                fs.preloads.inner.lock().opening.extend(left.take().map(|preload| (tid, preload)));
+            });
+            left.or_else(|| fs.preloads.inner.lock().opening.remove(&opener))
+        });
+        match tokio::time::timeout(PATIENCE, telling).await {
+            Ok(Ok(Some(left))) => left.fetches,
+            _ => Vec::new(),
+        }
+    }
+
+    /// [`Self::open`] by the mount itself, for that.
+    pub fn open_to_preload(&self, asker: Asker, ino: InodeNo) -> Option<Opened> {
+        let mut inner = self.preloads.inner.lock();
+        let preload = inner.opening.remove(&asker.tid)?;
+        let fh = Fh(self.handles.reserve().0 | MARK);
+        inner.open.insert(fh, preload);
+        drop(inner);
+        failpoint::reach(Point::Preload, || "");
+        Some(Opened { fh, ino, file: None, keeps: Keeps::Preloads })
+    }
+
+    /// The program's open that this one stands for, if it is such a one.
+    pub(super) fn preloaded_for(&self, fh: Fh) -> Option<Fh> {
+        if fh.0 & MARK == 0 {
+            return None;
+        }
+        self.preloads.inner.lock().open.get(&fh).map(|preload| preload.reader)
+    }
+
+    /// An open is released: if it is such a one, its stretches are there.
+    pub(super) fn end_preload(&self, fh: Fh) {
+        if fh.0 & MARK != 0 {
+            self.preloads.inner.lock().open.remove(&fh);
+        }
+    }
+}

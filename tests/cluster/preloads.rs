@@ -1,0 +1,26 @@
+//! A mount opens its own files to have the kernel read ahead in them: that keeps it neither from going nor from dying.
+
+use mfs_tests::Setup;
+
+/// Reads so many pages all over the file `f`; from the 32nd on it is preloaded.
+fn read(pages: usize) -> String {
+    let program = format!(
+        "import os; f = os.open('f', os.O_RDONLY); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_RANDOM)\n\
+        for at in (n * 2654435761 % 4096 for n in range({pages})): assert int(os.pread(f, 15, at << 12)) == at << 8"
+    );
+    format!("timeout 60 python3 -c \"{program}\"")
+}
+
+#[test]
+fn a_mount_that_preloads_can_be_unmounted_detached_and_killed() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("seq -f %015.0f 0 1048575 >/data/f");
+    n1.run(&format!("(cd /mfs/n2/data && {}) && umount /mfs && mount /mfs", read(32)));
+    // It does not find itself at its place any more.
+    n1.run(&format!("cd /mfs/n2/data && umount -l /mfs && {}", read(4_096)));
+    n1.run("MFS_FAIL=preload=kill mount /mfs");
+    let said = n1.refused(&format!("cd /mfs/n2/data && {}", read(4_096)));
+    assert!(said.contains("Errno"), "it has waited for the dead: {said}");
+    assert!(n1.refused("ls /mfs").contains("not connected"));
+}
