@@ -34,6 +34,12 @@ def small(directory, inputs):
     run(f"rm {directory}/*")
 
 
+def mixed(directory, inputs):
+    yield "write 4 KiB and sync", timed(f"dd if=/dev/zero of={directory}/f bs=4k count=200 oflag=dsync") / 200
+    yield "copy 60 C files", timed(f"cp -a {inputs}/project {directory}/copy")
+    yield "rm -r of them", timed(f"rm -r {directory}/copy")
+
+
 def walk(directory, inputs):
     if not os.listdir(directory):
         run(f"tar xf {inputs}/tree-small.tar -C {directory}")
@@ -52,7 +58,7 @@ def large(directory, inputs):
     os.unlink(file)
 
 
-GROUPS = {"small": small, "walk": walk, "large": large}
+GROUPS = {"small": small, "mixed": mixed, "walk": walk, "large": large}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
