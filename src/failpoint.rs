@@ -46,6 +46,8 @@ pub enum Point {
     Drop,
     /// A mount opens a file of its own to preload it, and is about to answer itself.
     Preload,
+    /// A mount has taken a request to open a directory.
+    OpenDir,
     /// The home of a job that moves is about to tell the new node to let it go.
     LetGo,
 }
@@ -137,7 +139,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -152,6 +154,7 @@ impl Point {
         Self::Found,
         Self::Drop,
         Self::Preload,
+        Self::OpenDir,
         Self::LetGo,
     ];
 
@@ -178,6 +181,7 @@ impl fmt::Display for Point {
             Self::Found => "found",
             Self::Drop => "drop",
             Self::Preload => "preload",
+            Self::OpenDir => "opendir",
             Self::LetGo => "let-go",
         })
     }

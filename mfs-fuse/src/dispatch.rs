@@ -345,6 +345,7 @@ impl fuser::Filesystem for Port {
         _flags: fuser::OpenFlags,
         reply: fuser::ReplyOpen,
     ) {
+        mfs::failpoint::reach(mfs::failpoint::Point::OpenDir, || "");
         self.open_directory(asker(r), ino(number), reply);
     }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let mut words = std::env::args_os();
     if words.next().is_some_and(|name| name == mfs_fuse::guardian::NAME) {
-        return mfs_fuse::guardian::run(words.next());
+        return mfs_fuse::guardian::run(words);
     }
     if let Ok(points) = std::env::var("MFS_FAIL")
         && let Err(sentence) = mfs::failpoint::arm(&points)

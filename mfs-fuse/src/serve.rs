@@ -14,6 +14,7 @@ use crate::fs::pages::LOOK;
 use crate::fs::{MountedFs, Terms};
 use crate::guardian::Guardian;
 use crate::mount::MountConfig;
+use crate::own_mount::OwnMount;
 use crate::reports;
 use crate::restorer::Mfsd;
 use crate::session::{self, KernelMount, Place};
@@ -58,7 +59,7 @@ pub fn serve(config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result<()>
     tracing::info!(mountpoint = %config.mountpoint.display(), "mounted");
     runtime.spawn(look_at_leases(fs.clone(), mount.guardian(), looks));
     runtime.spawn(reports::traffic(fs.clone(), config.runtime.clone()));
-    runtime.spawn(detach_on_signal(config.mountpoint.clone()));
+    runtime.spawn(detach_on_signal(mount.own().clone()));
     let (heard, first_word) = tokio::sync::oneshot::channel();
     runtime.spawn(Follower::new(fs.clone(), config.clone()).run(heard));
     // With mfsd at hand, who mounts finds the nodes there; without it nothing is waited for.
@@ -81,7 +82,6 @@ pub fn serve(config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result<()>
 async fn look_at_leases(fs: Arc<MountedFs>, guardian: Option<Arc<Guardian>>, mut looks: Ticks) {
     let mut ebb = Ebb::default();
     loop {
-        looks.next().await;
         if let Some(guardian) = &guardian {
             guardian.beat(since_boot());
         }
@@ -93,6 +93,7 @@ async fn look_at_leases(fs: Arc<MountedFs>, guardian: Option<Arc<Guardian>>, mut
                 give_back_memory();
             });
         }
+        looks.next().await;
     }
 }
 
@@ -110,7 +111,7 @@ async fn say_farewell(fs: Arc<MountedFs>) {
 }
 
 /// Whoever ends the daemon wants the mount to go: it goes when its last user does.
-async fn detach_on_signal(mountpoint: std::path::PathBuf) {
+async fn detach_on_signal(own: OwnMount) {
     let (Ok(mut terminate), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
@@ -122,8 +123,12 @@ async fn detach_on_signal(mountpoint: std::path::PathBuf) {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
+        if !own.is_in_place() {
+            tracing::info!("not at its mount point any more: what is there now stays");
+            continue;
+        }
         // On a thread of its own: taking a mount away waits for requests that are under way.
-        let place = mountpoint.clone();
+        let place = own.mountpoint.clone();
         let detached = tokio::task::spawn_blocking(move || session::detach(&place)).await;
         if detached.is_err() {
             tracing::error!("the mount could not be taken away");

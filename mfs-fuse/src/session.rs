@@ -26,11 +26,12 @@ use crate::fs::pages::PageCache;
 use crate::fs::turns::Turns;
 use crate::fs::{MountedFs, NameCache};
 use crate::guardian::{Guardian, Table};
+use crate::notice;
+use crate::own_mount::OwnMount;
 use crate::passthrough::Passthrough;
 use crate::port::Port;
 use crate::readers::Readers;
 use crate::request_size::{self, MAX_READ};
-use crate::{notice, own_mount};
 
 /// The type of these mounts, as findmnt(8) shows it.
 pub const FILE_SYSTEM_TYPE: &str = "fuse.mfs";
@@ -76,7 +77,7 @@ pub struct Place<'a> {
 /// A mount that answers. Dropping it leaves the mount and its threads alone.
 #[derive(Debug)]
 pub struct KernelMount {
-    mountpoint: PathBuf,
+    own: OwnMount,
     readers: JoinHandle<io::Result<()>>,
     guardian: Option<Arc<Guardian>>,
 }
@@ -110,7 +111,7 @@ pub enum MountError {
 #[derive(Debug)]
 struct KernelPages {
     device: File,
-    mountpoint: PathBuf,
+    own: OwnMount,
     inodes: Arc<InodeMap>,
     kept: Option<Arc<Table>>,
 }
@@ -118,12 +119,13 @@ struct KernelPages {
 /// The kernel's names, through the mount itself.
 #[derive(Debug)]
 struct KernelNames {
-    mountpoint: PathBuf,
+    own: OwnMount,
 }
 
 /// The ways to tell the kernel what it does not ask for.
 pub(crate) struct Notifying {
     device: File,
+    own: OwnMount,
     kept: Option<Arc<Table>>,
 }
 
@@ -162,19 +164,19 @@ impl PageCache for KernelPages {
     }
 
     fn see_length(&self, ino: InodeNo) {
-        if let Err(error) = own_mount::look(&self.mountpoint, ino) {
+        if let Err(error) = self.own.look(ino) {
             tracing::debug!(%ino, %error, "the kernel did not look how long a file is");
         }
     }
 
     fn read_ahead(&self, ino: InodeNo, ranges: &[Range<u64>], opens: &mut (dyn FnMut(u32) + Send)) {
-        if let Err(error) = own_mount::read_ahead(&self.mountpoint, ino, ranges, opens) {
+        if let Err(error) = self.own.read_ahead(ino, ranges, opens) {
             tracing::debug!(%ino, %error, "the kernel does not read ahead");
         }
     }
 
     fn length(&self, ino: InodeNo) -> Option<u64> {
-        own_mount::taken(&self.mountpoint, ino).ok()
+        self.own.taken(ino).ok()
     }
 
     fn keeps(&self, ino: InodeNo, kept: bool) {
@@ -189,7 +191,7 @@ impl PageCache for KernelPages {
 impl NameCache for KernelNames {
     #[expect(clippy::disallowed_methods, reason = "the kernel tells nobody when its lock is free")]
     fn find(&self, parent: InodeNo, name: &FileName, tries: &AtomicU32) {
-        let Ok(directory) = own_mount::open(&self.mountpoint, parent) else { return };
+        let Ok(directory) = self.own.open(parent) else { return };
         let begin = mfs::clock::now();
         while begin.elapsed() < LONGEST_LOOK {
             let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
@@ -227,11 +229,10 @@ impl KernelMount {
             always: if sync { OpenFlags::SYNC | OpenFlags::DSYNC } else { OpenFlags::empty() },
         };
         let fs = Arc::clone(&port.fs);
-        let mountpoint = place.mountpoint.to_owned();
-        Self::of(port, place, |Notifying { device, kept }| {
-            fs.serve_names(Arc::new(KernelNames { mountpoint: mountpoint.clone() }));
+        Self::of(port, place, |Notifying { device, own, kept }| {
+            fs.serve_names(Arc::new(KernelNames { own: own.clone() }));
             let inodes = Arc::clone(&fs.inodes);
-            let pages = KernelPages { device, mountpoint, inodes, kept };
+            let pages = KernelPages { device, own, inodes, kept };
             fs.cache.pages.serve(Box::new(pages));
         })
     }
@@ -253,25 +254,27 @@ impl KernelMount {
             detach(place.mountpoint);
             error
         };
+        let unfound = |error| MountError::Mount { mountpoint: place.mountpoint.to_owned(), error };
+        let own = OwnMount::at(place.mountpoint).map_err(unfound).map_err(detach)?;
         let readers = std::thread::available_parallelism().map_or(1, usize::from).max(MIN_READERS);
         let mut config = fuser::Config::default();
         config.n_threads = Some(readers);
         config.clone_fd = true;
-        let guardian = place.guarded.then(|| guardian(&device, place.mountpoint)).flatten();
+        let guardian = place.guarded.then(|| guardian(&device, &own)).flatten();
         let other = device.try_clone().map_err(MountError::Device).map_err(detach)?;
         let contained = Contained(inner, Readers::new(readers));
         let session = Session::from_fd(contained, device, SessionACL::All, config)
             .map_err(MountError::Handshake)
             .map_err(detach)?;
-        set_read_ahead(place.mountpoint);
+        set_read_ahead(&own);
         let kept = guardian.as_deref().map(Guardian::table);
-        notify_by(Notifying { device: other.into(), kept });
+        notify_by(Notifying { device: other.into(), own: own.clone(), kept });
         let readers = std::thread::Builder::new()
             .name("mfs-kernel".to_owned())
             .spawn(move || session.run())
             .map_err(MountError::Threads)
             .map_err(detach)?;
-        Ok(Self { mountpoint: place.mountpoint.to_owned(), readers, guardian })
+        Ok(Self { own, readers, guardian })
     }
 
     /// Who drops what is kept when this process cannot, if it could be started.
@@ -294,8 +297,8 @@ impl KernelMount {
     }
 
     /// Where it is mounted.
-    pub fn mountpoint(&self) -> &Path {
-        &self.mountpoint
+    pub(crate) const fn own(&self) -> &OwnMount {
+        &self.own
     }
 }
 
@@ -307,8 +310,8 @@ pub fn detach(mountpoint: &Path) {
     }
 }
 
-fn guardian(device: &OwnedFd, mountpoint: &Path) -> Option<Arc<Guardian>> {
-    let started = device.try_clone().and_then(|device| Guardian::start(device, mountpoint));
+fn guardian(device: &OwnedFd, own: &OwnMount) -> Option<Arc<Guardian>> {
+    let started = device.try_clone().and_then(|device| Guardian::start(device, own.clone()));
     started
         .inspect_err(|error| tracing::warn!(%error, "the mount has no guardian"))
         .ok()
@@ -342,21 +345,9 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Raises the read-ahead of the mount. The device number comes from mountinfo: asking the mount itself
-/// would wait for the threads that are about to start.
-fn set_read_ahead(mountpoint: &Path) {
-    use std::os::unix::ffi::OsStrExt;
-    let Ok(table) = std::fs::read("/proc/self/mountinfo") else { return };
-    let wanted = mountpoint.as_os_str().as_bytes();
-    let device = table
-        .split(|byte| *byte == b'\n')
-        .filter_map(|line| {
-            let fields: Vec<_> = line.split(|byte| *byte == b' ').collect();
-            (*fields.get(4)? == wanted).then(|| String::from_utf8_lossy(fields[2]).into_owned())
-        })
-        .next_back();
-    let Some(device) = device else { return };
-    let knob = format!("/sys/class/bdi/{device}/read_ahead_kb");
+/// Raises the read-ahead of the mount.
+fn set_read_ahead(own: &OwnMount) {
+    let knob = format!("/sys/class/bdi/0:{}/read_ahead_kb", own.connection);
     if let Err(error) = std::fs::write(&knob, READ_AHEAD_KIB.to_string()) {
         tracing::debug!(%knob, %error, "the read-ahead stays at the kernel's default");
     }
@@ -393,9 +384,9 @@ mod tests {
             guarded: false,
         };
         let mut pages = None;
-        let mount = KernelMount::of(port, &place, |Notifying { device, kept }| {
-            let (mountpoint, inodes) = (dir.path().to_owned(), Arc::clone(&inodes));
-            pages = Some(KernelPages { device, mountpoint, inodes, kept });
+        let mount = KernelMount::of(port, &place, |Notifying { device, own, kept }| {
+            let inodes = Arc::clone(&inodes);
+            pages = Some(KernelPages { device, own, inodes, kept });
         });
         let mount = mount.expect("a mount: run it by scripts/test");
         let pages = pages.unwrap();

@@ -64,6 +64,37 @@ fn a_guardian_ends_with_its_mount_and_is_replaced_if_it_ends_alone() {
     eventually("it is gone with the mount", LONG, || guardian().is_empty());
 }
 
+/// A mapped file grows, so the mount opens its top to ask itself how long that is; nobody else opens a directory before.
+#[test]
+fn a_mount_that_is_killed_while_it_waits_for_itself_ends() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("seq 100000 >/data/f");
+    n1.run("umount /mfs && MFS_FAIL=opendir=kill mount /mfs");
+    let mut loader = n1.command("python3");
+    let mut loader =
+        loader.args(["-c", LOADER, "/mfs/n2/data/f"]).stdout(Stdio::piped()).spawn().unwrap();
+    loader.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    n2.run("echo more >>/data/f");
+    eventually("it is over", LONG, || n1.try_run("pgrep -x mfs-guardian").stdout.is_empty());
+    assert!(n1.refused("ls /mfs").contains("not connected"));
+    n1.run("touch /tmp/look");
+    loader.wait().unwrap();
+    n1.run("umount /mfs && mount /mfs && cat /mfs/n2/etc/hostname");
+}
+
+#[test]
+fn the_daemon_of_a_detached_mount_leaves_the_next_one_alone() {
+    let cluster = Setup::nodes(1).up();
+    let n1 = cluster.node(1);
+    // It serves this shell to its end, and has taken the signal long before.
+    n1.run(
+        "old=$(pgrep -x mount.mfs) && cd /mfs/n1/etc && umount -l /mfs && (cd / && mount /mfs) && kill $old \
+        && for round in $(seq 50); do cat hostname; done",
+    );
+    n1.run("cat /mfs/n1/etc/hostname");
+}
+
 /// The other threads rest while one program works alone.
 #[test]
 fn others_are_answered_while_the_thread_of_a_lone_program_stands_still() {

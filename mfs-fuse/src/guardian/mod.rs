@@ -10,16 +10,19 @@
 //! Files with pages that may have been stored into are left out: to drop them is to write them back, which
 //! the daemon would have to do.
 //!
+//! It also ends the mount of a daemon that was killed and cannot die (`abort`).
+//!
 //! The guardian gets three descriptors and no more: a pipe that closes when the daemon ends, the mount's
 //! /dev/fuse, and the table. It must end with the daemon, or the kernel would take the mount for alive.
 
+mod abort;
 mod table;
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, PipeWriter};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,10 +31,10 @@ use std::time::Duration;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::mount::UnmountFlags;
 
 pub use self::table::Table;
 use crate::notice;
+use crate::own_mount::OwnMount;
 
 /// What the process calls itself, and by which `main` knows that it is one.
 pub const NAME: &str = "mfs-guardian";
@@ -51,7 +54,7 @@ const HANDS: usize = 32;
 pub struct Guardian {
     table: Arc<Table>,
     device: OwnedFd,
-    mountpoint: PathBuf,
+    own: OwnMount,
     running: Mutex<Option<Running>>,
 }
 
@@ -69,13 +72,9 @@ impl Guardian {
     ///
     /// # Errors
     /// No memory or no process. The mount works without it.
-    pub fn start(device: OwnedFd, mountpoint: &Path) -> io::Result<Self> {
-        let guardian = Self {
-            table: Arc::new(Table::new()?),
-            device,
-            mountpoint: mountpoint.to_owned(),
-            running: Mutex::new(None),
-        };
+    pub(crate) fn start(device: OwnedFd, own: OwnMount) -> io::Result<Self> {
+        let guardian =
+            Self { table: Arc::new(Table::new()?), device, own, running: Mutex::new(None) };
         guardian.table.beat(since_boot());
         *guardian.running.lock() = Some(guardian.spawn()?);
         Ok(guardian)
@@ -101,7 +100,8 @@ impl Guardian {
         let (life, ours) = io::pipe()?;
         let process = Command::new(std::env::current_exe()?)
             .arg0(NAME)
-            .arg(&self.mountpoint)
+            .arg(&self.own.mountpoint)
+            .arg(self.own.connection.to_string())
             .env_clear()
             .current_dir("/")
             .stdin(Stdio::from(OwnedFd::from(life)))
@@ -122,14 +122,18 @@ impl Drop for Guardian {
 }
 
 /// The guardian itself, started by [`Guardian`]: watches until the daemon ends.
-pub fn run(mountpoint: Option<std::ffi::OsString>) -> ExitCode {
-    let (Some(mountpoint), Ok((device, table))) = (mountpoint, descriptors()) else {
+pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let (Some(own), Ok((device, table))) = (mount_of(arguments), descriptors()) else {
         return ExitCode::FAILURE;
     };
     let _ = rustix::thread::set_name(c"mfs-guardian"); // for ps(1) only
     let (device, dropping) = (Arc::new(device), Arc::new(AtomicUsize::new(0)));
     let mut done_at = None;
     while lives() {
+        if abort::is_daemon_killed() {
+            abort::abort(&device, &own);
+            return ExitCode::SUCCESS;
+        }
         let Ok((beat, kept)) = table::read(&table) else { continue };
         if since_boot().saturating_sub(beat) < SILENCE || done_at == Some(beat) {
             continue;
@@ -150,7 +154,7 @@ pub fn run(mountpoint: Option<std::ffi::OsString>) -> ExitCode {
     if dropping.load(Ordering::Acquire) > 0 {
         // A hand that waits for the daemon cannot end, and keeps the device open: the kernel would not
         // notice that the daemon is gone.
-        let _ = rustix::mount::unmount(Path::new(&mountpoint), UnmountFlags::FORCE);
+        abort::abort(&device, &own);
     }
     ExitCode::SUCCESS
 }
@@ -164,6 +168,11 @@ fn lives() -> bool {
         Ok(0) | Err(rustix::io::Errno::INTR) => true,
         Ok(_) | Err(_) => false,
     }
+}
+
+fn mount_of(mut arguments: impl Iterator<Item = OsString>) -> Option<OwnMount> {
+    let mountpoint = arguments.next()?.into();
+    Some(OwnMount { mountpoint, connection: arguments.next()?.to_str()?.parse().ok()? })
 }
 
 fn descriptors() -> io::Result<(File, File)> {

@@ -1,4 +1,4 @@
-//! The mount as its own user: has the kernel see how long a file is, which it refuses to load beyond (SIGBUS), or read ahead in it.
+//! `OwnMount`, the mount as its own user: has the kernel see how long a file is, which it refuses to load beyond (SIGBUS), or read ahead in it.
 //!
 //! The kernel takes a length from the answer to a question of its own only. FUSE_NOTIFY_STORE would raise it, too,
 //! but puts bytes into a page that may have been changed meanwhile. So the file is looked at as by any program:
@@ -11,78 +11,121 @@ use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mfs::types::InodeNo;
-use rustix::fs::{Advice, AtFlags, Mode, OFlags, StatxFlags};
+use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, StatxFlags};
+use rustix::io::Errno;
 
 /// How often it is looked. The kernel drops the answer if the length was changed through it meanwhile.
 const MOST_LOOKS: usize = 16;
 
-/// Has the kernel ask how long the file with this number is.
-///
-/// # Errors
-/// `ESTALE`: the kernel does not have it. What the mount answers.
-pub(crate) fn look(mountpoint: &Path, ino: InodeNo) -> io::Result<()> {
-    let file = open(mountpoint, ino)?;
-    for _ in 0..MOST_LOOKS {
-        let told = length(&file, AtFlags::STATX_FORCE_SYNC)?;
-        if length(&file, AtFlags::STATX_DONT_SYNC)? == told {
-            break;
-        }
+/// Where the mount was made, and how it is told from what is there after `umount -l`.
+#[derive(Debug, Clone)]
+pub(crate) struct OwnMount {
+    /// Absolute.
+    pub(crate) mountpoint: PathBuf,
+    /// The minor number of its device, whose major is 0. No other file system has it as long as the mount lives.
+    pub(crate) connection: u32,
+}
+
+// === impl OwnMount ===
+
+impl OwnMount {
+    /// What was just mounted there. It is not asked, so it need not answer yet.
+    ///
+    /// # Errors
+    /// Those of statx(2).
+    pub(crate) fn at(mountpoint: &Path) -> io::Result<Self> {
+        let (_, connection) = device(CWD, mountpoint)?;
+        Ok(Self { mountpoint: mountpoint.to_owned(), connection })
     }
-    Ok(())
+
+    /// Whether the mount point leads to this mount still.
+    pub(crate) fn is_in_place(&self) -> bool {
+        self.has(CWD, &self.mountpoint)
+    }
+
+    /// Has the kernel ask how long the file with this number is.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`]. What the mount answers.
+    pub(crate) fn look(&self, ino: InodeNo) -> io::Result<()> {
+        let file = self.open(ino)?;
+        for _ in 0..MOST_LOOKS {
+            let told = length(&file, AtFlags::STATX_FORCE_SYNC)?;
+            if length(&file, AtFlags::STATX_DONT_SYNC)? == told {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// How long the kernel takes the file with this number to be.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`].
+    pub(crate) fn taken(&self, ino: InodeNo) -> io::Result<u64> {
+        length(&self.open(ino)?, AtFlags::STATX_DONT_SYNC)
+    }
+
+    /// Opens (O_PATH) the file with this number.
+    ///
+    /// # Errors
+    /// `ESTALE`: the kernel does not have it. `EXDEV`: the mount is not in its place.
+    pub(crate) fn open(&self, ino: InodeNo) -> io::Result<OwnedFd> {
+        self.open_as(ino, OFlags::PATH)
+    }
+
+    /// Has the kernel begin to read these bytes of a file into its cache. `opens` is told before which thread is going to open it.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`], of beginning a thread, and of posix_fadvise(2).
+    pub(crate) fn read_ahead(
+        &self,
+        ino: InodeNo,
+        ranges: &[Range<u64>],
+        opens: &mut (dyn FnMut(u32) + Send),
+    ) -> io::Result<()> {
+        let advise = || {
+            opens(rustix::thread::gettid().as_raw_nonzero().get().cast_unsigned());
+            // A thread that waits for an answer cannot be killed. If it kept /dev/fuse open, the mount of a killed daemon would
+            // hang until its guardian ends it.
+            sys::give_up_descriptors()?;
+            let file = self.open_as(ino, OFlags::RDONLY | OFlags::NONBLOCK)?;
+            for range in ranges {
+                let length = NonZeroU64::new(range.end - range.start);
+                rustix::fs::fadvise(&file, range.start, length, Advice::WillNeed)?;
+            }
+            Ok(())
+        };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("mfs-ahead".to_owned());
+            let ended = thread.spawn_scoped(scope, advise)?.join();
+            ended.unwrap_or_else(|_| Err(io::Error::other("its thread panicked")))
+        })
+    }
+
+    fn open_as(&self, ino: InodeNo, how: OFlags) -> io::Result<OwnedFd> {
+        // Not O_PATH, which open_by_handle_at(2) refuses. Not kept: it would hold the mount.
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let mount = rustix::fs::open(&self.mountpoint, flags, Mode::empty())?;
+        if !self.has(&mount, Path::new("")) {
+            return Err(Errno::XDEV.into());
+        }
+        sys::open_by_number(mount.as_fd(), ino, how)
+    }
+
+    fn has(&self, from: impl AsFd, path: &Path) -> bool {
+        device(from, path).is_ok_and(|device| device == (0, self.connection))
+    }
 }
 
-/// How long the kernel takes the file with this number to be.
-///
-/// # Errors
-/// `ESTALE`: the kernel does not have it.
-pub(crate) fn taken(mountpoint: &Path, ino: InodeNo) -> io::Result<u64> {
-    length(&open(mountpoint, ino)?, AtFlags::STATX_DONT_SYNC)
-}
-
-/// Opens (O_PATH) the file with this number.
-///
-/// # Errors
-/// `ESTALE`: the kernel does not have it.
-pub(crate) fn open(mountpoint: &Path, ino: InodeNo) -> io::Result<OwnedFd> {
-    open_as(mountpoint, ino, OFlags::PATH)
-}
-
-/// Has the kernel begin to read these bytes of a file into its cache. `opens` is told before which thread is going to open it.
-///
-/// # Errors
-/// `ESTALE`: the kernel does not have it. Those of beginning a thread, and of posix_fadvise(2).
-pub(crate) fn read_ahead(
-    mountpoint: &Path,
-    ino: InodeNo,
-    ranges: &[Range<u64>],
-    opens: &mut (dyn FnMut(u32) + Send),
-) -> io::Result<()> {
-    std::thread::scope(|scope| {
-        let thread =
-            std::thread::Builder::new().name("mfs-ahead".to_owned()).spawn_scoped(scope, || {
-                opens(rustix::thread::gettid().as_raw_nonzero().get().cast_unsigned());
-                // A thread that waits for an answer cannot be killed. If it kept /dev/fuse open, the mount of a killed daemon would
-                // hang instead of ending.
-                sys::give_up_descriptors()?;
-                let file = open_as(mountpoint, ino, OFlags::RDONLY | OFlags::NONBLOCK)?;
-                for range in ranges {
-                    let length = NonZeroU64::new(range.end - range.start);
-                    rustix::fs::fadvise(&file, range.start, length, Advice::WillNeed)?;
-                }
-                Ok(())
-            })?;
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread panicked")))
-    })
-}
-
-fn open_as(mountpoint: &Path, ino: InodeNo, how: OFlags) -> io::Result<OwnedFd> {
-    // Not O_PATH, which open_by_handle_at(2) refuses. Not kept: it would hold the mount.
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let mount = rustix::fs::open(mountpoint, flags, Mode::empty())?;
-    sys::open_by_number(mount.as_fd(), ino, how)
+/// The major and minor number of the file system that a path leads to, which is not asked.
+fn device(from: impl AsFd, path: &Path) -> io::Result<(u32, u32)> {
+    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT;
+    let stat = rustix::fs::statx(from, path, flags, StatxFlags::empty())?;
+    Ok((stat.stx_dev_major, stat.stx_dev_minor))
 }
 
 /// How long a file is: as its home says, or as the kernel has it.
