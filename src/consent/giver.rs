@@ -1,5 +1,8 @@
 //! mfsd's side.
+//!
+//! Lock order: `Given::claims` is a leaf.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -7,9 +10,11 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use rustix::fs::{FlockOperation, fcntl_lock};
+use smallvec::SmallVec;
 
-use super::{Claim, Claimed, Of, Table, Whole, open};
+use super::{Claim, Claimed, Of, Table, Whole, bits, open, part_of};
 use crate::clock;
+use crate::sync::Mutex;
 use crate::types::{Incarnation, InodeNo};
 
 /// Longest wait for a change that is being made: a system call.
@@ -28,7 +33,11 @@ struct Given {
     file: File,
     /// Whose claims are this one's.
     by: u32,
+    /// By part, what each claim has set in its filter, which cannot take one back by itself.
+    claims: Mutex<HashMap<(usize, Claim), Claims>>,
 }
+
+type Claims = SmallVec<[u32; 4]>;
 
 // === impl Consent ===
 
@@ -45,7 +54,7 @@ impl Consent {
         let takeovers = table.whole(Whole::Takeovers).fetch_add(1, SeqCst) + 1;
         let Claimed { files: by, .. } = takeovers.into();
         table.fill(&Table::CLAIMS, Claimed { by, files: 0 }.into());
-        Ok(Self(Some(Given { table, file, by })))
+        Ok(Self(Some(Given { table, file, by, claims: Mutex::default() })))
     }
 
     /// Without a table: all mounts ask for everything.
@@ -99,21 +108,31 @@ impl Consent {
 
     /// Somebody is about to remember something of a file, or to change it.
     pub fn claim(&self, ino: InodeNo, claim: Claim) {
-        self.count(ino, claim, |files| files.checked_add(1));
+        self.change(ino, claim, |claims| claims.push(bits(ino)));
     }
 
     /// Nobody does any more.
     pub fn disclaim(&self, ino: InodeNo, claim: Claim) {
-        self.count(ino, claim, |files| files.checked_sub(1));
+        self.change(ino, claim, |claims| {
+            if let Some(at) = claims.iter().position(|other| *other == bits(ino)) {
+                claims.swap_remove(at);
+            }
+        });
     }
 
-    fn count(&self, ino: InodeNo, claim: Claim, by: impl Fn(u32) -> Option<u32>) {
+    fn change(&self, ino: InodeNo, claim: Claim, change: impl FnOnce(&mut Claims)) {
         let Some(given) = &self.0 else { return };
+        let mut parts = given.claims.lock();
+        let claims = parts.entry((part_of(ino), claim)).or_default();
+        change(claims);
+        let claimed =
+            Claimed { by: given.by, files: claims.iter().fold(0, |all, bits| all | bits) };
+        if claims.is_empty() {
+            parts.remove(&(part_of(ino), claim));
+        }
         // Fails where a later daemon has the table.
         let _ = given.table.part(ino, claim.into()).fetch_update(SeqCst, SeqCst, |word| {
-            let claimed = Claimed::from(word);
-            let files = by(claimed.files).filter(|_| claimed.by == given.by)?;
-            Some(Claimed { files, ..claimed }.into())
+            (Claimed::from(word).by == given.by).then_some(claimed.into())
         });
     }
 

@@ -11,7 +11,8 @@
 //! of it ended, counted in changes of all files.
 //!
 //! Files are told apart by their numbers, and those of one part count as one: what is taken for claimed goes through
-//! mfsd, and what is taken for changed is not remembered.
+//! mfsd, and what is taken for changed is not remembered. Claims last long and are more than there are parts, so each part has a
+//! Bloom filter of them (B. H. Bloom, Space/time trade-offs in hash coding with allowable errors, 1970).
 //!
 //! One mount of the node has the right to this, by a lock on the table; others ask for everything.
 
@@ -32,6 +33,10 @@ use crate::words::Mapping;
 
 /// Into how many parts the files are divided.
 const PARTS: usize = 32_768;
+
+/// Set in every filter of claims that is not empty. Daemons of earlier builds count claims in that word, and their mounts take
+/// all but 0 for claimed: each is safe with the other.
+const FILTER: u32 = 1 << 31;
 
 /// The words of all files; those of the parts follow.
 #[derive(Debug, Clone, Copy)]
@@ -61,9 +66,9 @@ pub enum Claim {
 /// The words of a part.
 #[derive(Debug, Clone, Copy)]
 enum Of {
-    /// How many of its files are claimed for their contents ([`Claimed`]).
+    /// Which of its files are claimed for their contents ([`Claimed`]).
     Contents,
-    /// And how many for their names ([`Claimed`]).
+    /// And which for their names ([`Claimed`]).
     Names,
     /// How many changes are being made.
     Changes,
@@ -82,6 +87,7 @@ struct Claimed {
     /// By whom: [`Whole::Takeovers`] when that daemon had taken the table over, as far as it fits. What one from
     /// before ends only now takes nothing from its successor.
     by: u32,
+    /// The [`bits`] of all of them.
     files: u32,
 }
 
@@ -107,8 +113,7 @@ impl Table {
     }
 
     fn part(&self, ino: InodeNo, word: Of) -> &AtomicU64 {
-        // Numbers of files are evenly spread (`types::ids`).
-        self.nth((ino.get() % PARTS as u64) as usize, word)
+        self.nth(part_of(ino), word)
     }
 
     fn nth(&self, part: usize, word: Of) -> &AtomicU64 {
@@ -125,6 +130,13 @@ impl Table {
 
 // === impl Claimed ===
 
+impl Claimed {
+    /// Whether a file of its part may be among them.
+    fn has(self, ino: InodeNo) -> bool {
+        if self.files & FILTER == 0 { self.files != 0 } else { self.files & bits(ino) == bits(ino) }
+    }
+}
+
 impl From<u64> for Claimed {
     #[allow(clippy::cast_possible_truncation)] // the halves of a word
     fn from(word: u64) -> Self {
@@ -136,6 +148,17 @@ impl From<Claimed> for u64 {
     fn from(claimed: Claimed) -> Self {
         Self::from(claimed.by) << 32 | Self::from(claimed.files)
     }
+}
+
+/// Numbers of files are evenly spread (`types::ids`).
+const fn part_of(ino: InodeNo) -> usize {
+    (ino.get() % PARTS as u64) as usize
+}
+
+/// What a file sets in the filter of its part: three of 31.
+fn bits(ino: InodeNo) -> u32 {
+    let rest = ino.get() / PARTS as u64;
+    [1, 31, 31 * 31].iter().fold(FILTER, |bits, digit| bits | 1 << (rest / digit % 31))
 }
 
 fn place(runtime: &Path) -> PathBuf {
@@ -150,6 +173,8 @@ fn open(runtime: &Path, create: bool) -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+    use std::ops::Range;
     use std::sync::Arc;
 
     use super::*;
@@ -179,6 +204,27 @@ mod tests {
         mfsd.claim(ONE, Claim::Name);
         assert!(mount.begin(&[ONE]).is_some(), "what is in it may change");
         assert!(!mount.begin(&[other]).unwrap().moves(ONE));
+    }
+
+    #[test]
+    fn few_are_taken_for_claimed_when_all_are_that_can_be_remembered() {
+        let runtime = tempfile::tempdir().unwrap();
+        let (mfsd, mount) = both(runtime.path());
+        let spread = BuildHasherDefault::<DefaultHasher>::default();
+        let files = |numbers: Range<u32>| {
+            numbers.filter_map(|number| InodeNo::new(spread.hash_one(number)))
+        };
+        let refused = |numbers| files(numbers).filter(|ino| mount.begin(&[*ino]).is_none()).count();
+        files(0..131_072).for_each(|ino| mfsd.claim(ino, Claim::Contents));
+        assert!(refused(200_000..210_000) < 600, "{} of 10,000", refused(200_000..210_000));
+        files(10_000..131_072).for_each(|ino| mfsd.disclaim(ino, Claim::Contents));
+        assert_eq!(refused(0..10_000), 10_000, "no claim goes with another");
+        assert!(refused(10_000..20_000) < 50);
+    }
+
+    #[test]
+    fn a_count_of_claims_stands_for_all_files_of_its_part() {
+        assert!((1..64).all(|files| Claimed { by: 1, files }.has(ONE)));
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl DirectChanges {
 
     fn is_free(&self, ino: InodeNo, of: &[Of]) -> bool {
         // In this order: a new daemon makes all claims 0 after it has forbidden everything.
-        of.iter().all(|claims| Claimed::from(self.table.part(ino, *claims).load(SeqCst)).files == 0)
+        of.iter().all(|claims| !Claimed::from(self.table.part(ino, *claims).load(SeqCst)).has(ino))
             && self.table.whole(Whole::Closed).load(SeqCst) == 0
     }
 
