@@ -14,7 +14,7 @@ use super::impersonate::Impersonation;
 use super::mounts::Mount;
 use super::open_file::{Body, OpenFile};
 use super::sys;
-use super::tree::{Found, Node, Tree};
+use super::tree::{Found, Tree};
 use crate::types::op::{DirEntry, Listing, ReadDir};
 use crate::types::{AccessMode, Caller, Errno, FileKind, FileName};
 
@@ -140,12 +140,12 @@ fn complete(tree: &Tree, directory: &Found, raw: RawEntry, attributes: bool) -> 
         let ino = tree.number_of_name(directory, &name)?;
         return Some(DirEntry { name, kind, ino, cookie, entry: None, unleased: false });
     }
-    let node = tree.step_permitted(directory, &name).ok()?;
+    let mut node = tree.step_permitted(directory, &name).ok()?;
+    if attributes {
+        tree.watch_listed(&mut node);
+    }
     let entry = tree.entry(&node).ok()?;
     let (kind, ino) = (entry.attr.kind, entry.attr.ino);
-    if attributes && let Node::File(found) = &node {
-        tree.keep_at_hand(&entry.file, found); // to be watched, so that its attributes may be remembered
-    }
     let entry = attributes.then_some(entry);
     Some(DirEntry { name, kind, ino, cookie, entry, unleased: false })
 }

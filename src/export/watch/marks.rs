@@ -32,6 +32,8 @@ pub(super) struct Marks {
     /// Most files.
     most: usize,
     leaving: Leaving,
+    /// How many shares of the files were given.
+    turn: u64,
 }
 
 /// The files that were told last to make room.
@@ -64,6 +66,9 @@ pub(super) struct Idle {
     used: u64,
 }
 
+/// About so many files are looked through at a time, to find those that nobody wants: a millisecond or two.
+const SHARE: usize = 4_096;
+
 /// Room is made when less than one in so many marks is left.
 const RESERVE: usize = 8;
 
@@ -88,6 +93,7 @@ impl Marks {
             files: HashMap::new(),
             most,
             leaving: Leaving::default(),
+            turn: 0,
         }
     }
 
@@ -169,6 +175,13 @@ impl Marks {
     /// The files on which no reading under way relies.
     pub(super) fn idle_files(&self) -> Vec<Idle> {
         self.idle_of(self.files.iter())
+    }
+
+    /// A share of them, each time another.
+    pub(super) fn idle_share(&mut self) -> Vec<Idle> {
+        let shares = self.files.len().div_ceil(SHARE).max(1) as u64;
+        self.turn += 1;
+        self.idle_of(self.files.iter().filter(|(ino, _)| ino.get() % shares == self.turn % shares))
     }
 
     /// Those of them that were told last to make room.
@@ -267,6 +280,18 @@ mod tests {
         let mut idle: Vec<_> = marks.idle_files().iter().map(|idle| idle.ino.get()).collect();
         idle.sort_unstable();
         idle
+    }
+
+    #[test]
+    fn each_of_many_files_is_in_one_of_the_shares() {
+        let (mut marks, files) = (Marks::new(usize::MAX), 3 * SHARE as u64);
+        for number in 1..=files {
+            marks.add_file(ino(number), file(), 0);
+        }
+        let mut seen: Vec<_> =
+            (0..3).flat_map(|_| marks.idle_share()).map(|idle| idle.ino.get()).collect();
+        seen.sort_unstable();
+        assert!(seen.into_iter().eq(1..=files));
     }
 
     #[test]

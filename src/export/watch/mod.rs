@@ -14,6 +14,7 @@
 //! What it costs local processes: see docs/SEMANTICS.md, "What does not hold".
 
 mod kinds;
+mod listed;
 mod marks;
 mod sys;
 #[cfg(test)]
@@ -37,6 +38,9 @@ use crate::types::op::Entry;
 use crate::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo};
 use marks::Idle;
 use watcher::Watcher;
+
+/// All watched files are looked through when more than one in so many of a share is unwanted.
+const WORTH_ALL: usize = 8;
 
 /// `FS_CASEFOLD_FL` of `linux/fs.h`.
 const FOLDS_CASE: u32 = 0x4000_0000;
@@ -154,7 +158,11 @@ impl Export {
 
     /// The same for a reading of names and attributes: where the export is strict, it covers only what is delegated.
     pub fn watch_names(&self, files: &[(&FileId, Option<FileKind>)]) -> Watched {
-        self.begin_watching(files, self.is_strict())
+        let watched = self.begin_watching(files, self.is_strict());
+        if watched.watcher.is_some() && !watched.is_strict {
+            watched.begin_listing();
+        }
+        watched
     }
 
     fn begin_watching(&self, files: &[(&FileId, Option<FileKind>)], is_strict: bool) -> Watched {
@@ -177,6 +185,9 @@ impl Export {
     /// may be old, and is read anew. `false`: it cannot be watched, or is gone.
     pub fn watch_found(&self, watched: &Watched, found: &mut Entry) -> bool {
         let Entry { file, attr } = found;
+        if watched.has_listed(attr.ino) {
+            return true;
+        }
         match self.cover(watched, file, Some(attr.kind)) {
             None => false,
             Some(since) if since <= watched.looked && !watched.is_strict => true,
@@ -203,15 +214,20 @@ impl Export {
     }
 
     /// Stops watching files in which there is no interest any more, and everything if there is none in
-    /// anything and nothing was read for so long. How many files are watched now.
+    /// anything and nothing was read for so long. How many files are watched now. A few among very many take many calls.
     pub fn watch_less(&self, interest: &dyn Interest, idle: Duration) -> usize {
         let Some(watcher) = self.tree.watch.0.get() else { return 0 };
         self.delegate_less(interest);
         if watcher.unmark_all(idle, || !interest.in_anything()) {
             return 0;
         }
-        let idle_files = watcher.marks().lock().idle_files();
-        self.unmark_unwanted(watcher, &idle_files, interest);
+        let mut files = watcher.marks().lock().idle_share();
+        let asked = files.len();
+        files.retain(|idle| !interest.in_file(idle.ino));
+        if files.len() * WORTH_ALL > asked {
+            files = watcher.marks().lock().idle_files();
+        }
+        self.unmark_unwanted(watcher, &files, interest);
         watcher.marks().lock().len()
     }
 
@@ -361,6 +377,7 @@ impl Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if let Some(watcher) = &self.watcher {
+            self.end_listing();
             watcher.marks().lock().end(self.began);
         }
     }

@@ -11,7 +11,7 @@ use super::marks::Marks;
 use super::*;
 use crate::export::mounts::FsKey;
 use crate::export::{Abilities, ExportKeys, ExportSettings, FdBudget, OpenMap};
-use crate::types::op::{Entry, Lookup, MakeDir};
+use crate::types::op::{Directory, Entry, Lookup, MakeDir, ReadDir};
 use crate::types::{Caller, NodeId};
 
 /// What ends a wait that would never end.
@@ -284,6 +284,36 @@ fn what_was_seen_before_it_was_watched_is_read_anew() {
     lab.shell("rm a");
     assert_eq!(lab.export.watch_less(&Wanted(vec![dir.attr.ino]), Duration::ZERO), 0);
     assert!(!lab.export.watch_found(&lab.watch(&[]), &mut a), "it is gone");
+}
+
+#[test]
+fn a_listing_watches_its_files_if_it_is_to_be_remembered() {
+    let lab = Lab::new();
+    lab.shell("echo > a");
+    let (root, a) = (lab.root(), lab.find("a"));
+    let list = || {
+        let directory = Directory::File(root.file.clone());
+        let list = ReadDir { directory, cookie: 0, limit: 9, attributes: true };
+        lab.export.call(&Caller::root(), list, &lab.opens).unwrap();
+    };
+    drop(lab.export.watch_names(&[]));
+    list();
+    assert_eq!(lab.changed_by("truncate -s 9 a"), [], "that reading was over");
+    let reading = lab.export.watch_names(&[]);
+    list();
+    assert!(reading.has_listed(a.attr.ino) && !lab.watch(&[]).has_listed(a.attr.ino));
+    assert_eq!(lab.changed_by("truncate -s 10 a"), wanted(&[(&a, false)]));
+}
+
+#[test]
+fn what_is_written_while_a_listing_finds_it_is_told() {
+    let lab = Lab::new();
+    lab.shell("echo > a");
+    let (tree, _reading) = (&lab.export.tree, lab.export.watch_names(&[]));
+    let mut found = tree.find(&lab.find("a").file).unwrap();
+    assert_eq!(lab.changed_by("truncate -s 99 a"), []);
+    tree.watch_listed(&mut found);
+    assert_eq!(tree.attr(&found).unwrap().size, 99);
 }
 
 #[test]

@@ -316,7 +316,7 @@ impl Coherence {
 impl Interest for Coherence {
     fn in_file(&self, ino: InodeNo) -> bool {
         let inner = self.inner.lock();
-        !inner.grantor.holders_of(ino).is_empty()
+        inner.grantor.is_held(ino, Leases::all())
             || inner.lengths.concern(ino, None)
             || self.writers.concern(ino)
     }
