@@ -20,8 +20,11 @@ const SEVERAL: u32 = 3;
 /// In so many directories several names are missed before it is a walk; a program that starts does that in a few.
 const BEGINS_AFTER: u32 = 8;
 
-/// How many are listed for each further one.
+/// How many are listed for the next one. As many more for each further one: the longer a walk was, the longer it lasts.
 const LISTINGS: u32 = 16;
+
+/// The most for one, and so the most that are listed in vain.
+const MOST_LISTINGS: u32 = 128;
 
 /// A walk is over when nothing has shown it for so long.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -46,8 +49,8 @@ impl Walk {
         }
         if nth == SEVERAL {
             (self.directories, self.seen) = (self.directories.saturating_add(1), now);
-            if self.directories > BEGINS_AFTER {
-                self.listings = LISTINGS;
+            if let Some(further) = self.directories.checked_sub(BEGINS_AFTER + 1) {
+                self.listings = MOST_LISTINGS.min(LISTINGS.saturating_mul(further + 1));
             }
         }
         let lists = nth == 1 && self.listings > 0;
@@ -85,7 +88,7 @@ mod tests {
     fn nearly_all_directories_of_a_walk_are_listed() {
         let mut walk = Walk::default();
         assert_eq!(listed(&mut walk, PAUSE, (8, 5)), 0);
-        assert_eq!(listed(&mut walk, PAUSE, (170, 5)), 160);
+        assert_eq!(listed(&mut walk, PAUSE, (170, 5)), 165);
     }
 
     #[test]
@@ -94,6 +97,8 @@ mod tests {
         assert_eq!(listed(&mut walk, PAUSE, (1_000, 2)), 0);
         listed(&mut walk, PAUSE, (9, 5));
         assert_eq!(listed(&mut walk, PAUSE, (1_000, 1)), 16, "just after a walk");
+        listed(&mut walk, PAUSE, (100_000, 5));
+        assert!(listed(&mut walk, PAUSE, (1_000, 1)) <= 128, "after a long one");
     }
 
     #[test]
