@@ -125,7 +125,7 @@ fn who_reads_all_over_a_file_gets_it_by_few_messages(two: &Two<'_>) {
     let mut requests = 0;
     let sent = quiet
         .sent_by(|| [requests] = quiet.raised_by(&format!("python3 -c \"{program}\""), [REQUESTS]));
-    // Each page that came by itself divides its mebibyte. Without fetching the whole file eight of each would: 272 messages.
+    // One for each mebibyte, and the pages that are missed until it is there.
     assert!(sent["Read"] < 200, "4,096 readings took {sent:?}");
     assert!(requests < 1_000, "4,096 readings took {requests} requests of the kernel");
 }

@@ -117,7 +117,8 @@ impl MountedFs {
 
     /// [`Self::read`] of what is remembered.
     pub fn known_read(&self, fh: Fh, (offset, size): (u64, u32), pages: bool) -> Option<Bytes> {
-        if pages { self.known_pages(fh, offset, size) } else { self.known_data(fh, offset, size) }
+        let data = || self.known_data(fh, offset, size);
+        if pages { self.known_pages(fh, (offset, size), data) } else { data() }
     }
 
     fn known_data(&self, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {
@@ -142,8 +143,13 @@ impl MountedFs {
         self.cache.behind.read(key, (offset, size), &self.cache.node(open.node))
     }
 
-    /// What the kernel keeps: it may, as it keeps others of the file's pages already.
-    fn known_pages(&self, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {
+    /// What the kernel keeps: it may, as it keeps others of the file's pages already. `data` gives the bytes while they are leased.
+    pub(super) fn known_pages(
+        &self,
+        fh: Fh,
+        (offset, size): (u64, u32),
+        data: impl Fn() -> Option<Bytes>,
+    ) -> Option<Bytes> {
         let handle = self.handles.find(fh)?;
         let open = handle.as_open()?;
         let (pages, key) = (&self.cache.pages, (open.node, open.home));
@@ -151,12 +157,11 @@ impl MountedFs {
         if open.access.writes() || (open.is_at_home() && !pages.is_leased(key)) {
             return None;
         }
-        self.known_data(fh, offset, size)?;
+        data()?;
         open.kept.get_or_init(|| pages.keep(key, open.ino));
         let filling = pages.begin_at_once(key, open.ino, offset, size)?;
         // Once more: who asked for it back until now did not know of this reading.
-        let data = self.known_data(fh, offset, size)?;
-        let read = op::ReadData { data, version: None };
+        let read = op::ReadData { data: data()?, version: None };
         filling.end(Leases::HANDLE, Some(&read)).ok()?;
         Some(read.data)
     }

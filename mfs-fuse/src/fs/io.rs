@@ -177,7 +177,7 @@ impl MountedFs {
         (offset, size): (u64, u32),
         pages: bool,
     ) -> Result<Bytes, Errno> {
-        let reader = self.preloaded_for(fh);
+        let (through, reader) = (fh, self.preloaded_for(fh));
         // The thread that has asked for a preload is gone.
         let (fh, asker) = reader.map_or((fh, asker), |fh| (fh, Asker { tid: 0, ..asker }));
         let handle = self.handle(asker, fh).await?;
@@ -188,6 +188,11 @@ impl MountedFs {
             && let Some(known) = self.known_read(fh, (offset, size), pages)
         {
             return Ok(known);
+        }
+        if reader.is_some()
+            && let Some(piece) = self.read_piece((through, open), asker, (offset, size)).await
+        {
+            return Ok(piece);
         }
         // What is used directly the kernel keeps once, for everybody.
         let pages = pages && matches!(open.backing, Backing::Remote(_));

@@ -12,12 +12,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use mfs::clock::since_boot;
 use mfs::failpoint::{self, Point};
+use mfs::lease::Stamp;
 use mfs::sync::Mutex;
 use mfs::types::InodeNo;
+use tokio::sync::OnceCell;
 
 use super::cache::Fetch;
-use super::handle_map::Fh;
+use super::handle_map::{Fh, OpenFile};
 use super::process::Asker;
 use super::{Keeps, MountedFs, Opened};
 
@@ -45,7 +49,12 @@ struct Preload {
     /// The program's open.
     reader: Fh,
     fetches: Vec<Fetch>,
+    /// What has come of them, by where they begin.
+    stretches: HashMap<u64, Arc<Stretch>>,
 }
+
+/// As [`MountedFs::read_leased`] gives it.
+type Stretch = OnceCell<Option<(Stamp, Bytes)>>;
 
 // === impl MountedFs ===
 
@@ -61,7 +70,8 @@ impl MountedFs {
         let fs = Arc::clone(self);
         let telling = tokio::task::spawn_blocking(move || {
             let ranges: Vec<_> = fetches.iter().map(|fetch| fetch.range.clone()).collect();
-            let (mut left, mut opener) = (Some(Preload { reader, fetches }), 0);
+            let (mut left, mut opener) =
+                (Some(Preload { reader, fetches, stretches: HashMap::new() }), 0);
             fs.cache.pages.read_ahead(ino, &ranges, &mut |tid| {
                 opener = tid;
                 fs.preloads.inner.lock().opening.extend(left.take().map(|preload| (tid, preload)));
@@ -91,6 +101,35 @@ impl MountedFs {
             return None;
         }
         self.preloads.inner.lock().open.get(&fh).map(|preload| preload.reader)
+    }
+
+    /// A READ of such an open, out of the one message for its stretch: the kernel asks for each gap between the pages that it has.
+    /// `None`: it is to be read by itself.
+    pub(super) async fn read_piece(
+        &self,
+        (fh, open): (Fh, &OpenFile),
+        asker: Asker,
+        (offset, size): (u64, u32),
+    ) -> Option<Bytes> {
+        // Else its home might let it wait for a recall that waits for these pages.
+        if !self.cache.pages.is_leased((open.node, open.home)) {
+            return None;
+        }
+        let (reader, range, stretch) = {
+            let mut inner = self.preloads.inner.lock();
+            let Preload { reader, fetches, stretches } = inner.open.get_mut(&fh)?;
+            let range = &fetches.iter().find(|fetch| fetch.range.contains(&offset))?.range;
+            (*reader, range.clone(), Arc::clone(stretches.entry(range.start).or_default()))
+        };
+        let (stamp, data) =
+            stretch.get_or_init(|| self.read_leased(open, asker, &range)).await.as_ref()?;
+        let from = usize::try_from(offset - range.start).ok()?;
+        // Fewer bytes would say that the file ends there, which is left to its home.
+        let piece = data.slice_ref(data.get(from..from + size as usize)?);
+        let cache = self.cache.node(open.node);
+        self.known_pages(reader, (offset, size), || {
+            cache.is_still(since_boot(), *stamp, open.home).then(|| piece.clone())
+        })
     }
 
     /// An open is released: if it is such a one, its stretches are there.

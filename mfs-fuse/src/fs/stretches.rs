@@ -5,13 +5,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use mfs::clock::since_boot;
+use mfs::lease::Stamp;
 use mfs::types::op;
 
 use super::MountedFs;
 use super::backing::Backing;
 use super::cache::{First, STRETCH};
-use super::handle_map::{Fh, Handle};
+use super::handle_map::{Fh, Handle, OpenFile};
 use super::process::Asker;
 
 /// A reading for the page cache of at least so many bytes is part of many: the kernel reads ahead by itself.
@@ -76,16 +78,31 @@ impl MountedFs {
     /// Fetches bytes of an open file to be remembered. Without effect if that fails: then who wants them reads them.
     async fn fetch_bytes(&self, handle: &Handle, asker: Asker, range: Range<u64>) {
         let Some(open) = handle.as_open() else { return };
-        let cache = self.cache.node(open.node);
-        let Some(stamp) = cache.reading(since_boot(), open.home) else { return };
-        let Ok(number) = open.bring_home(asker).await else { return };
-        let (offset, length) = (range.start, range.end - range.start);
-        let size = u32::try_from(length).unwrap_or(u32::MAX);
-        let read = op::Read { open: number, offset, size, pages: false };
-        if let Ok(read) = open.backing.call(&open.origin(asker), read).await {
-            cache.note_data(since_boot(), stamp, open.home, offset, &read.data);
+        if let Some((stamp, data)) = self.read_leased(open, asker, &range).await {
+            self.cache.node(open.node).note_data(
+                since_boot(),
+                stamp,
+                open.home,
+                range.start,
+                &data,
+            );
             self.cache.trim();
-            self.carried(open, asker, read.data.len());
         }
+    }
+
+    /// Reads bytes of a file that nobody may write, and says since when that must have been so for them to be true.
+    pub(super) async fn read_leased(
+        &self,
+        open: &OpenFile,
+        asker: Asker,
+        range: &Range<u64>,
+    ) -> Option<(Stamp, Bytes)> {
+        let stamp = self.cache.node(open.node).reading(since_boot(), open.home)?;
+        let number = open.bring_home(asker).await.ok()?;
+        let size = u32::try_from(range.end - range.start).unwrap_or(u32::MAX);
+        let read = op::Read { open: number, offset: range.start, size, pages: false };
+        let data = open.backing.call(&open.origin(asker), read).await.ok()?.data;
+        self.carried(open, asker, data.len());
+        Some((stamp, data))
     }
 }

@@ -114,7 +114,12 @@ impl Cache {
         if let Some(found) = self.nodes.read().get(&node) {
             return found.clone();
         }
-        let begin = || Arc::new(NodeCache::new(self.pages.clone()));
+        let begin = || {
+            let cache = NodeCache::new(self.pages.clone());
+            // Else a large file would not fit until the next look.
+            cache.room.fetch_max(self.room.lock().0 / 2, Relaxed);
+            Arc::new(cache)
+        };
         self.nodes.write().entry(node).or_insert_with(begin).clone()
     }
 
@@ -193,13 +198,12 @@ impl Cache {
         if now < self.room.lock().1 {
             return;
         }
-        let nodes: Vec<_> = self.nodes.read().values().cloned().collect();
-        let taken = nodes.iter().map(|node| node.content_bytes.load(Relaxed)).sum();
+        let taken = self.nodes.read().values().map(|node| node.content_bytes.load(Relaxed)).sum();
         // Without it there is the least room.
         let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let room = room::room(&meminfo, taken);
         *self.room.lock() = (room, now + ROOM_LOOK);
-        nodes.iter().for_each(|node| node.room.store(room / 2, Relaxed));
+        self.nodes.read().values().for_each(|node| node.room.store(room / 2, Relaxed));
         self.trim();
     }
 }

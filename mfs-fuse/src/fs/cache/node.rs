@@ -479,6 +479,12 @@ impl NodeCache {
         inner.holder.holds(now, ino, Leases::HANDLE).then(|| inner.holder.stamp())
     }
 
+    /// Whether what was read since [`Self::reading`] is true still.
+    pub fn is_still(&self, now: Duration, stamp: Stamp, ino: InodeNo) -> bool {
+        self.reading(now, ino).is_some()
+            && self.inner.lock().holder.has_kept(now, stamp, ino, Leases::HANDLE)
+    }
+
     /// All entries of a directory.
     pub fn listing(
         &self,

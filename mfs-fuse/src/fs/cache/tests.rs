@@ -490,3 +490,11 @@ fn root_that_is_not_trusted_finds_what_anybody_may() {
         assert_eq!(!node.follow(NOW, ino(1), ino(2)).is_zero(), is_found, "{mode:o}");
     }
 }
+
+#[test]
+fn a_node_that_is_met_between_two_looks_has_its_room_at_once() {
+    let cache = super::Cache::default();
+    cache.room.lock().0 = 4 << 30;
+    let met = cache.node(mfs::types::NodeId::from_digest([1; 32]));
+    assert_eq!(met.room.load(std::sync::atomic::Ordering::Relaxed), 2 << 30);
+}
