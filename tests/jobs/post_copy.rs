@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mfs_tests::{Cluster, Node, Setup, eventually, pause};
+use mfs_tests::{Cluster, Node, Setup, eventually};
 use serde_json::Value;
 
 use super::moving::{LONG, Moving};
@@ -65,7 +65,7 @@ fn is_fine(job: Moving<'_>) {
 }
 
 /// Nothing of a move is left on these nodes.
-fn nothing_is_left(cluster: &Cluster, nodes: &[u32]) {
+pub(super) fn nothing_is_left(cluster: &Cluster, nodes: &[u32]) {
     for number in nodes {
         let node = cluster.node(*number);
         let is_clean = || {
@@ -191,7 +191,7 @@ fn an_ordinary_users_memory_follows() {
 }
 
 /// Has the job move to n3, and waits until its memory follows.
-fn drains(job: &Moving<'_>) -> std::process::Child {
+pub(super) fn drains(job: &Moving<'_>) -> std::process::Child {
     let mut migrate = job.n1.command("sh");
     migrate.args(["-c", &format!("timeout 120 mfs migrate {} n3 2>&1", job.id)]);
     let migrate = migrate.stdout(std::process::Stdio::piped()).spawn().expect("it starts");
@@ -263,37 +263,9 @@ os.wait(); sys.exit(9)
 "#;
 
 /// Begins it on n2.
-fn begin_parent(cluster: &Cluster) -> Moving<'_> {
+pub(super) fn begin_parent(cluster: &Cluster) -> Moving<'_> {
     cluster.node(1).run(&format!("cat >/data/program.py <<'EOF'\n{PARENT}\nEOF"));
     Moving::begin(cluster, "exec python3 /data/program.py")
-}
-
-/// Longer than a node keeps a job without a word of its home.
-const LONG_WITHOUT_HOME: Duration = Duration::from_secs(130);
-
-#[test]
-fn memory_follows_although_the_home_begins_anew() {
-    let cluster = Setup::nodes(3).up();
-    let (n1, n2, n3) = (cluster.node(1), cluster.node(2), cluster.node(3));
-    let job = begin_parent(&cluster);
-    let migrate = drains(&job);
-    n3.run("kill -STOP $(pgrep -f 'criu lazy-page[s]')");
-    // Twice: who has the memory is known on.
-    for _ in 0..2 {
-        n1.kill_daemon();
-        n1.start();
-        eventually("it goes on", LONG, || jobs(n1).iter().any(|job| job["pid"] != 0));
-    }
-    migrate.wait_with_output().expect("it was started");
-    pause(LONG_WITHOUT_HOME);
-    n3.run("kill -CONT $(pgrep -f 'criu lazy-page[s]')");
-    // Nobody needs the old node when all has come.
-    let is_there = || n2.try_run("pgrep -f '/data/program.p[y]'").status.success();
-    eventually("no process is left there", LONG, || !is_there());
-    n1.run("touch /data/fork /data/look");
-    let output = job.end();
-    assert_eq!((text(&output.stdout), output.status.code()), (String::new(), Some(9)));
-    nothing_is_left(&cluster, &[1, 2, 3]);
 }
 
 #[test]
