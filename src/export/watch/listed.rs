@@ -1,5 +1,4 @@
-//! The entries of a listing, watched while each is at hand. Afterwards it would have to be found and looked at once more,
-//! which takes as long as listing it.
+//! The entries of a listing, watched while each is at hand. Afterwards it would have to be found and looked at once more.
 //!
 //! A reading and its listing are done by one thread, and know of each other through that.
 

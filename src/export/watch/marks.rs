@@ -66,7 +66,7 @@ pub(super) struct Idle {
     used: u64,
 }
 
-/// About so many files are looked through at a time, to find those that nobody wants: a millisecond or two.
+/// About so many files are looked through at a time, to find those that nobody wants.
 const SHARE: usize = 4_096;
 
 /// Room is made when less than one in so many marks is left.
