@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use mfs_proto::v1;
-use mfs_proto::v1::files_client::FilesClient;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint, Uri};
+use tower::ServiceExt;
 
 use super::reach::Loss;
 use super::session::Lane;
@@ -24,9 +23,10 @@ use crate::net::{ConnectError, Connector, Fate, IoStream, Observed};
 use crate::sync::Mutex;
 use crate::telemetry::metrics;
 use crate::types::{Epoch, ExportId, Incarnation, Leases, RequestId, SessionId, Verifier};
+use crate::wire::framing::{self, Inbound};
 use crate::wire::{
-    ClientMessage, Failure, Hello, MAX_MESSAGE, ProtocolCode, Recall, Refusal, Reply,
-    ServerMessage, Versions, Welcome,
+    ClientMessage, Failure, Hello, ProtocolCode, Recall, Refusal, Reply, ServerMessage, Versions,
+    Welcome,
 };
 
 /// Between pings on a connection, and how long one may remain without an answer. It finds peers whose
@@ -180,18 +180,16 @@ async fn greet(
     hello: Hello,
     outgoing: mpsc::UnboundedReceiver<ClientMessage>,
     fate: Fate,
-) -> Result<(Arc<Welcome>, Streaming<v1::Reply>, Channel), Loss> {
+) -> Result<(Arc<Welcome>, Inbound<v1::Reply>, Channel), Loss> {
     let stream = connector.connect(member, hello.purpose).await?;
     let wanted = member.id;
     let handshake = async {
         let channel = channel_over(Box::new(Observed::new(stream, fate.clone()))).await?;
         let first = tokio_stream::once(ClientMessage::Hello(hello));
         let messages = first.chain(UnboundedReceiverStream::new(outgoing)).map(v1::Request::from);
-        let mut client = FilesClient::new(channel.clone())
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
-        let mut replies =
-            client.operate(messages).await.map_err(|status| ended(&fate, &status))?.into_inner();
+        let response = channel.clone().oneshot(framing::call(messages)).await;
+        let response = response.map_err(|error| ended(&fate, &error))?;
+        let mut replies = framing::replies(response).map_err(|status| ended(&fate, &status))?;
         let answer = replies.message().await.map_err(|status| ended(&fate, &status))?;
         let answer = answer.ok_or(Loss::Ended("it hung up at the greeting".to_owned()))?;
         match ServerMessage::try_from(answer) {
@@ -245,7 +243,7 @@ async fn channel_over(stream: Box<dyn IoStream>) -> Result<Channel, Loss> {
 }
 
 /// Reports replies until the connection is over.
-async fn listen(mut replies: Streaming<v1::Reply>, report: impl Fn(Told), fate: &Fate) -> Loss {
+async fn listen(mut replies: Inbound<v1::Reply>, report: impl Fn(Told), fate: &Fate) -> Loss {
     loop {
         let reply = match replies.message().await {
             Ok(Some(reply)) => reply,
@@ -277,8 +275,8 @@ async fn listen(mut replies: Streaming<v1::Reply>, report: impl Fn(Told), fate: 
 }
 
 /// Why a stream ended.
-fn ended(fate: &Fate, status: &tonic::Status) -> Loss {
-    if fate.is_silence() { Loss::Silent } else { Loss::Ended(sentence(status)) }
+fn ended(fate: &Fate, error: &dyn std::error::Error) -> Loss {
+    if fate.is_silence() { Loss::Silent } else { Loss::Ended(sentence(error)) }
 }
 
 /// An error with its causes.

@@ -7,6 +7,7 @@
 pub mod cluster;
 mod error;
 mod field;
+pub mod framing;
 mod greeting;
 pub mod job;
 mod lease;

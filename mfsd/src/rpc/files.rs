@@ -2,16 +2,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use mfs::clock;
 use mfs::consent::Consent;
 use mfs::export::Delegation;
-use mfs::failpoint::{self, Point};
 use mfs::lease::Terms;
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics as m;
@@ -19,14 +16,10 @@ use mfs::types::op::Entry;
 use mfs::types::{Errno, NodeId, NodeName, NodeNumber};
 use mfs::unwritten::Unwritten;
 use mfs::wire::{
-    Hello, MAX_IO, MAX_MESSAGE, ProtocolCode, Refusal, VersionMismatch, Versions, Welcome, features,
+    Hello, MAX_IO, ProtocolCode, Refusal, VersionMismatch, Versions, Welcome, features,
 };
-use mfs_proto::v1;
-use mfs_proto::v1::files_server::{Files, FilesServer};
-use tokio::sync::{mpsc, oneshot};
-use tokio_stream::Stream;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
 
 use super::coherence::Coherence;
 use super::dispatch::{Dispatch, NamesOf};
@@ -36,11 +29,11 @@ use super::ledger::{self, Ledger};
 use super::limits::Limits;
 use super::lock_waiters::LockWaiters;
 use super::once::Once;
-use super::run::{Outbox, Outgoing, Permits};
+use super::route::Route;
+use super::run::Outbox;
 use super::session::{Owner, Session};
 use super::session_table::{Attachment, SessionTable};
 use super::settling::Settling;
-use super::stream::Conversation;
 use super::tree::{Guard, Tree};
 use super::writers::Writers;
 use crate::peer::{Origin, Peer};
@@ -94,10 +87,6 @@ pub(crate) struct FilesService<T: Tree> {
     pub(super) dispatch: Arc<Dispatch<T>>,
     pub(super) stop: CancellationToken,
 }
-
-/// The messages of one stream on their way to the transport.
-#[derive(Debug)]
-pub(crate) struct Replies(mpsc::UnboundedReceiver<Outgoing>);
 
 // === impl FilesService ===
 
@@ -189,10 +178,8 @@ impl<T: Tree> FilesService<T> {
     }
 
     /// The service as the transport takes it.
-    pub(crate) fn server(self: &Arc<Self>) -> FilesServer<Service<T>> {
-        FilesServer::new(Service(Arc::clone(self)))
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE)
+    pub(crate) fn server(self: &Arc<Self>) -> Route<T> {
+        Route(Arc::clone(self))
     }
 
     /// Ends sessions whose time is over and lets waiting locks try again, until [`Self::stop`].
@@ -422,45 +409,6 @@ impl<T: Tree> FilesService<T> {
         answered.await.unwrap_or(Err(Errno::Io)).map_err(|errno| {
             let message = format!("{} cannot serve its tree: {errno}", self.settings.name);
             Refusal::new(ProtocolCode::UnknownExport, message)
-        })
-    }
-}
-
-/// [`FilesService`] as the generated trait wants it.
-pub(crate) struct Service<T: Tree>(Arc<FilesService<T>>);
-
-#[tonic::async_trait]
-impl<T: Tree> Files for Service<T> {
-    type OperateStream = Replies;
-
-    async fn operate(
-        &self,
-        request: Request<Streaming<v1::Request>>,
-    ) -> Result<Response<Replies>, Status> {
-        let Some(peer) = request.extensions().get::<Peer>().cloned() else {
-            return Err(Status::unauthenticated(
-                "the file service answers nodes of its cluster only: join it, then connect with the certificate",
-            ));
-        };
-        let (outbox, inbox) = mpsc::unbounded_channel();
-        let service = Arc::clone(&self.0);
-        tokio::spawn(Conversation::new(service, peer, outbox).hold(request.into_inner()));
-        Ok(Response::new(Replies(inbox)))
-    }
-}
-
-// === impl Replies ===
-
-impl Stream for Replies {
-    type Item = Result<v1::Reply, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_recv(context).map(|next| {
-            next.map(|Outgoing { message, operation, permits }| {
-                drop::<Permits>(permits);
-                failpoint::reach(Point::Replied, || operation);
-                message
-            })
         })
     }
 }

@@ -49,6 +49,7 @@ mod parked;
 #[cfg(test)]
 mod peers_tests;
 mod reply_cache;
+mod route;
 mod run;
 mod session;
 mod session_table;

@@ -12,7 +12,6 @@ use mfs::wire::{Failure, Refusal, Reply, ServerMessage};
 use mfs_proto::v1;
 use smallvec::SmallVec;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tonic::Status;
 
 /// What an operation brought.
 pub(super) type Answer = Result<Outcome, Failure>;
@@ -44,7 +43,7 @@ pub(super) type Outbox = mpsc::UnboundedSender<Outgoing>;
 /// A message on its way to the transport.
 #[derive(Debug)]
 pub(super) struct Outgoing {
-    pub(super) message: Result<v1::Reply, Status>,
+    pub(super) message: v1::Reply,
     /// What it answers, by name; empty if no operation.
     pub(super) operation: &'static str,
     /// Given back when the transport takes the message, so that a peer that does not read its answers
@@ -95,7 +94,7 @@ impl Responder {
         failpoint::reach(Point::Reply, || name);
         let Granted { leases, changed } = granted;
         let reply = Reply { id, verifier, leases, changed, result: answer };
-        let message = Ok(ServerMessage::Reply(reply).into());
+        let message = ServerMessage::Reply(reply).into();
         let _ = outbox.send(Outgoing { message, operation: name, permits });
     }
 

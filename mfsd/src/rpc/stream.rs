@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 use mfs::telemetry::metrics as m;
 use mfs::types::op::{Operation, ReadDir};
 use mfs::types::{RequestId, Verifier};
+use mfs::wire::framing::Inbound;
 use mfs::wire::{
     ClientMessage, MAX_IO, ProtocolCode, Purpose, Refusal, Request, ServerMessage, Undecodable,
     features,
 };
 use mfs_proto::v1;
 use tokio::sync::Semaphore;
-use tonic::{Status, Streaming};
 
 use super::files::FilesService;
 use super::ledger;
@@ -56,7 +56,7 @@ impl<T: Tree> Conversation<T> {
     }
 
     /// Holds the conversation to its end.
-    pub(super) async fn hold(self, mut inbound: Streaming<v1::Request>) {
+    pub(super) async fn hold(self, mut inbound: Inbound<v1::Request>) {
         match self.open(&mut inbound).await {
             Ok(attachment) => self.serve(&attachment, &mut inbound).await,
             Err(Some(refusal)) => self.refuse_stream(refusal),
@@ -67,7 +67,7 @@ impl<T: Tree> Conversation<T> {
     /// Takes the greeting and answers it. `None`: the peer is gone.
     async fn open(
         &self,
-        inbound: &mut Streaming<v1::Request>,
+        inbound: &mut Inbound<v1::Request>,
     ) -> Result<Attachment<T>, Option<Refusal>> {
         let limit = self.service.limits().greeting;
         let first = tokio::select! {
@@ -104,7 +104,7 @@ impl<T: Tree> Conversation<T> {
         Ok(attachment)
     }
 
-    async fn serve(&self, attachment: &Attachment<T>, inbound: &mut Streaming<v1::Request>) {
+    async fn serve(&self, attachment: &Attachment<T>, inbound: &mut Inbound<v1::Request>) {
         let over = async {
             tokio::select! {
                 () = attachment.session.ended.cancelled() => {}
@@ -240,7 +240,7 @@ impl<T: Tree> Conversation<T> {
     }
 
     fn send(&self, message: ServerMessage) {
-        let message: Result<v1::Reply, Status> = Ok(message.into());
+        let message = message.into();
         // The peer may be gone; the next read says so.
         let _ = self.outbox.send(Outgoing { message, operation: "", permits: Permits::default() });
     }

@@ -403,7 +403,7 @@ impl Inner {
         let deadline_ms = u32::try_from(self.patience.as_millis()).unwrap_or(u32::MAX);
         for files in files.chunks(MAX_LEASED) {
             let recall = Recall { id, files: files.to_vec(), deadline_ms };
-            let message = Ok(ServerMessage::Recall(recall).into());
+            let message = ServerMessage::Recall(recall).into();
             // A stream that ended just now has made its client forget them.
             let _ = outbox.send(Outgoing { message, operation: "", permits: Permits::default() });
         }
