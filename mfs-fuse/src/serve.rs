@@ -36,6 +36,7 @@ pub fn serve(config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result<()>
     }));
     process::raise_descriptor_limit();
     process::take_precedence();
+    mfs::ebb::keep_buffers();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(mfs::sync::runtime_threads())
         .thread_name("mfs-mount")

@@ -67,6 +67,7 @@ fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     process::raise_descriptor_limit();
     process::take_precedence();
+    mfs::ebb::keep_buffers();
     // Before there is a second thread, and before anything is taken that the mfsd before may still have.
     let inherited = if arguments.check {
         Vec::new()

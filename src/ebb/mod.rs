@@ -8,7 +8,7 @@ mod sys;
 
 use std::time::Duration;
 
-pub use sys::give_back_memory;
+pub use sys::{give_back_memory, keep_buffers};
 
 /// Fewer files than so many are not worth it: some megabytes.
 const MANY: usize = 16_384;
