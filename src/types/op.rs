@@ -558,7 +558,7 @@ impl Operation {
         }
     }
 
-    /// Whether it carries file data, and so goes over a connection where no small request waits for it.
+    /// Whether it carries file data, and so as a rule goes over a connection where no small request waits for it.
     pub const fn is_bulk(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Write(_) | Self::CopyRange(_))
     }

@@ -163,7 +163,7 @@ pub struct RequestIds(Arc<AtomicU64>);
 pub struct Limits {
     /// Small requests.
     pub control: usize,
-    /// Requests with data, up to 1 MiB each.
+    /// Requests with data, up to 1 MiB each; and as many small readings.
     pub bulk: usize,
     /// The same for pages of the kernel's cache.
     pub pages: usize,
@@ -300,7 +300,7 @@ impl Session {
 
     /// Whether something was sent that a node answers soon; a lock that is waited for is not.
     pub fn awaits_answer(&self) -> bool {
-        let soon = [Class::Reclaim, Class::Control, Class::Pages, Class::Bulk];
+        let soon = [Class::Reclaim, Class::Control, Class::SmallRead, Class::Pages, Class::Bulk];
         let waits = soon.into_iter().any(|class| self.requests.in_flight(class) > 0);
         waits || !self.renewals.is_empty()
     }
@@ -337,7 +337,7 @@ impl Session {
             Class::Reclaim | Class::Control => self.limits.control,
             // Each takes a slot, and unlocking needs one.
             Class::LockWait => self.limits.lock_waits.min(self.slots.count().div_ceil(2)),
-            Class::Bulk => self.limits.bulk,
+            Class::Bulk | Class::SmallRead => self.limits.bulk,
             Class::Pages => self.limits.pages,
         }
     }

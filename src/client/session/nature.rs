@@ -4,6 +4,9 @@
 use crate::types::op::{Flush, LockKind, Operation, Read, Release, SetLock, Write};
 use crate::types::{FallocateMode, OpenFlags, OpenId, SetTime, SetXattrMode};
 
+/// One page. For more a server may wait for room, and the returns of leases would wait behind that.
+const SMALL_READ: u32 = 4 << 10;
+
 /// How an operation queues. Each class has its own limit, so that none can starve another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Class {
@@ -13,6 +16,8 @@ pub(super) enum Class {
     Control,
     /// Locks that may be waited for: unlocking must not queue behind them.
     LockWait,
+    /// Readings of [`SMALL_READ`] bytes at most: they go with small requests, and so overtake the mebibytes that are under way.
+    SmallRead,
     /// File data.
     Bulk,
     /// File data of the kernel's page cache, or that was kept back. Of its own, since what another session waits for may not queue
@@ -23,8 +28,8 @@ pub(super) enum Class {
 // === impl Class ===
 
 impl Class {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Reclaim, Self::Control, Self::LockWait, Self::Pages, Self::Bulk];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Reclaim, Self::Control, Self::LockWait, Self::SmallRead, Self::Pages, Self::Bulk];
 
     /// The class in which callers' operations of this kind queue.
     pub(super) fn of(operation: &Operation) -> Self {
@@ -34,6 +39,7 @@ impl Class {
             | Operation::Write(Write { pages: true, .. } | Write { known: Some(_), .. }) => {
                 Self::Pages
             }
+            Operation::Read(Read { size: ..=SMALL_READ, .. }) => Self::SmallRead,
             _ if operation.is_bulk() => Self::Bulk,
             _ => Self::Control,
         }

@@ -72,7 +72,7 @@ impl Class {
     pub(super) const fn lane(self) -> Lane {
         match self {
             Self::Bulk | Self::Pages => Lane::Bulk,
-            Self::Reclaim | Self::Control | Self::LockWait => Lane::Control,
+            Self::Reclaim | Self::Control | Self::LockWait | Self::SmallRead => Lane::Control,
         }
     }
 }

@@ -398,14 +398,14 @@ fn a_reboot_of_the_server_is_told_once_to_whoever_had_not_synced() {
 #[test]
 fn no_more_is_in_flight_than_the_limits_allow_and_classes_do_not_wait_for_each_other() {
     let mut world = opened(OpenFlags::empty());
-    for _ in 0..10 {
-        world.submit(Read { open: OpenId::FIRST, offset: 0, size: 1, pages: false });
+    for size in [4_096, 4_097].repeat(5) {
+        world.submit(Read { open: OpenId::FIRST, offset: 0, size, pages: false });
     }
     for n in 0..10 {
         world.submit(Lookup { parent: file("root"), name: name(&format!("n{n}")), keep: false });
     }
     assert_eq!(world.lines[&Lane::Bulk].requests.len(), 2);
-    assert_eq!(world.lines[&Lane::Control].requests.len(), 3);
+    assert_eq!(world.lines[&Lane::Control].requests.len(), 3 + 2, "lookups, and small readings");
     let before = world.answers.len();
     world.run_dry();
     assert_eq!(world.answers.len(), before + 20);
