@@ -504,12 +504,12 @@ impl fuser::Filesystem for Port {
         start: u64,
         end: u64,
         kind: i32,
-        _pid: u32,
+        pid: u32,
         sleep: bool,
         reply: fuser::ReplyEmpty,
     ) {
         let (asker, fh, owner) = (asker(r), fh(handle), owner(lock_owner));
-        let lock = (owner, lock_kind(kind), lock_range(start, end));
+        let lock = ((owner, pid), lock_kind(kind), lock_range(start, end));
         self.lock_open((asker, fh, ino(number)), lock, sleep, reply);
     }
 

@@ -261,7 +261,7 @@ impl Port {
     pub(crate) fn lock_open(
         &self,
         (asker, fh, ino): (Asker, Fh, InodeNo),
-        (owner, kind, range): (LockOwner, Result<LockKind, Errno>, LockRange),
+        ((owner, pid), kind, range): ((LockOwner, u32), Result<LockKind, Errno>, LockRange),
         waits: bool,
         reply: impl Reply<()>,
     ) {
@@ -269,7 +269,7 @@ impl Port {
             return Self::answer_known("setlk", reply, Ok(()));
         }
         self.answer_in(ino, "setlk", reply, move |fs| async move {
-            fs.set_lock(asker, fh, owner, kind?, range, waits).await
+            fs.set_lock(asker, fh, (owner, pid), kind?, range, waits).await
         });
     }
 

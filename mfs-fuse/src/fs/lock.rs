@@ -46,18 +46,18 @@ impl MountedFs {
         open.backing.call(&open.origin(asker), ask).await
     }
 
-    /// Takes, changes or releases a lock; with `wait` until it is granted or the caller is interrupted.
+    /// Takes, changes or releases a lock; with `wait` until it is granted or the caller is interrupted. `pid`: see [`Asker::locks`].
     pub async fn set_lock(
         self: &Arc<Self>,
         asker: Asker,
         fh: Fh,
-        owner: LockOwner,
+        (owner, pid): (LockOwner, u32),
         kind: LockKind,
         range: LockRange,
         wait: bool,
     ) -> Result<(), Errno> {
         // Read while the caller still waits in its system call, before anything else can end the wait.
-        let (family, taking) = asker.locks(kind);
+        let (family, taking) = asker.locks(pid);
         let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
         let lock = Held { owner, family, kind, range, taking };

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
-use mfs::types::op::{LockFamily, LockHolder, LockKind, Taking};
+use mfs::types::op::{LockFamily, LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
 
 use super::statuses::Statuses;
@@ -149,13 +149,11 @@ impl Asker {
         }
     }
 
-    /// The same, and who takes or releases it.
-    pub fn locks(self, kind: LockKind) -> (LockFamily, Taking) {
+    /// The same, and who takes or releases it. `pid` is its process as the kernel's request has it: 0 for who unlocks or cannot be
+    /// seen (fs/fuse/file.c, `fuse_setlk`).
+    pub fn locks(self, pid: u32) -> (LockFamily, Taking) {
         let (family, by) = self.locks_by();
-        // Who unlocks leaves no trace.
-        let holder = if kind == LockKind::Unlock { None } else { self.status() };
-        let namespace = holder.as_ref().and_then(|_| self.namespace()).unwrap_or(0);
-        let pid = holder.map_or(0, |status| status.tgid);
+        let namespace = if pid == 0 { 0 } else { self.namespace().unwrap_or(0) };
         (family, Taking { pid, namespace, by, parked: None })
     }
 

@@ -126,7 +126,7 @@ impl Quiet {
             ("seek", fs.seek(asker, fh, 0, SeekWhence::Data).await.err()),
             ("copy_range", fs.copy_range(asker, (fh, 0), (fh, 9), 1).await.err()),
             ("get_lock", fs.get_lock(asker, fh, owner, kind, range).await.err()),
-            ("set_lock", fs.set_lock(asker, fh, owner, kind, range, false).await.err()),
+            ("set_lock", fs.set_lock(asker, fh, (owner, 0), kind, range, false).await.err()),
             ("access", fs.access(r, ino, AccessMode::READ).await.err()),
             ("statfs", fs.statfs(r, ino).await.err()),
             ("getxattr", fs.getxattr(r, ino, xattr()).await.err()),
