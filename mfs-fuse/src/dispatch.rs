@@ -44,20 +44,7 @@ impl fuser::Filesystem for Port {
     }
 
     fn lookup(&self, r: &fuser::Request, parent: INodeNo, name: &OsStr, reply: fuser::ReplyEntry) {
-        let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
-        if let Some(first) = self.fs.before_lookup(asker, parent, name.as_ref().ok()) {
-            return self.answer("lookup", reply, move |fs| async move {
-                first.await;
-                fs.lookup(&Request::of(asker), parent, name?).await
-            });
-        }
-        let known = name.as_ref().ok().filter(|_| !self.fs.has_missed(asker));
-        if let Some(known) = known.and_then(|name| self.fs.entry_at_once(asker, parent, name)) {
-            return Self::answer_known("lookup", reply, known);
-        }
-        self.answer("lookup", reply, move |fs| async move {
-            fs.lookup(&Request::of(asker), parent, name?).await
-        });
+        self.look_up((asker(r), ino(parent)), fs::name(name), reply);
     }
 
     fn forget(&self, _: &fuser::Request, number: INodeNo, lookups: u64) {
@@ -368,6 +355,9 @@ impl fuser::Filesystem for Port {
         offset: u64,
         reply: fuser::ReplyDirectoryPlus,
     ) {
+        if let Some(page) = self.fs.priming_page(fh(handle)) {
+            return Self::answer_known("readdirplus", reply, Ok(page));
+        }
         self.list_attributed(asker(r), (ino(number), fh(handle)), offset, reply);
     }
 

@@ -168,6 +168,13 @@ impl Port {
         ino: InodeNo,
         reply: impl Reply<OpenedDirectory>,
     ) {
+        if let Some(fh) = self.fs.open_to_prime(asker, ino) {
+            return Self::answer_known(
+                "opendir",
+                reply,
+                Ok(OpenedDirectory { fh, is_kept: false }),
+            );
+        }
         if let Some(fh) = self.fs.known_directory(asker, ino) {
             return self.answer_open(
                 "opendir",
@@ -179,6 +186,39 @@ impl Port {
         self.answer("opendir", reply, move |fs| async move {
             let fh = fs.unless_missed(asker, ino, fs.opendir(&Request::of(asker), ino).await)?;
             Ok(fs.opened_directory(ino, fh))
+        });
+    }
+
+    /// Finds a name, at once if it is remembered or can be seen.
+    pub(crate) fn look_up(
+        &self,
+        (asker, parent): (Asker, InodeNo),
+        name: Result<FileName, Errno>,
+        reply: impl Reply<(Attr, Believed)>,
+    ) {
+        if let Some(first) = self.fs.before_lookup(asker, parent, name.as_ref().ok()) {
+            return self.answer("lookup", reply, move |fs| async move {
+                first.await;
+                fs.lookup(&Request::of(asker), parent, name?).await
+            });
+        }
+        let known = name.as_ref().ok().filter(|_| !self.fs.has_missed(asker));
+        if let Some(priming) = known.and_then(|name| self.fs.prime(asker, parent, name)) {
+            return self.answer("lookup", reply, move |fs| async move {
+                priming.await;
+                let name = name?;
+                match fs.entry_at_once(asker, parent, &name) {
+                    Some(known) => known,
+                    None => fs.lookup(&Request::of(asker), parent, name).await,
+                }
+            });
+        }
+        if let Some(known) = known.and_then(|name| self.fs.entry_at_once(asker, parent, name)) {
+            let known = known.inspect(|found| self.fs.has_looked_up(parent, found));
+            return Self::answer_known("lookup", reply, known);
+        }
+        self.answer("lookup", reply, move |fs| async move {
+            fs.lookup(&Request::of(asker), parent, name?).await
         });
     }
 

@@ -12,7 +12,7 @@ use mfs::types::{Attr, Errno, FileKind, InodeNo, LockOwner, SetTime, StatFs, Tim
 use crate::fs::handle_map::Fh;
 use crate::fs::inode_map::InodeMap;
 use crate::fs::process::Asker;
-use crate::fs::{AttributedPage, Believed, OpenedDirectory, Page};
+use crate::fs::{AttributedPage, Believed, OpenedDirectory, Page, PrimingPage};
 
 /// How long the kernel may believe an answer of which no lease says that it stays true, not at all.
 pub(crate) const TTL: Duration = Duration::ZERO;
@@ -133,11 +133,18 @@ impl Reply<Page> for fuser::ReplyDirectory {
 
 impl Reply<AttributedPage> for fuser::ReplyDirectoryPlus {
     fn succeed(mut self, page: AttributedPage) {
-        use std::os::unix::ffi::OsStrExt;
-        page.give(|name, offset, (attr, time)| {
-            let (name, attr) = (std::ffi::OsStr::from_bytes(name), file_attr(attr));
-            self.add(attr.ino, offset, name, time, &attr, GENERATION)
-        });
+        page.give(|name, offset, found| add_found(&mut self, name, offset, found));
+        self.ok();
+    }
+
+    fn fail(self, errno: fuser::Errno) {
+        self.error(errno);
+    }
+}
+
+impl Reply<PrimingPage> for fuser::ReplyDirectoryPlus {
+    fn succeed(mut self, page: PrimingPage) {
+        page.give(|name, offset, found| add_found(&mut self, name, offset, found));
         self.ok();
     }
 
@@ -158,6 +165,18 @@ impl Reply<Bytes> for XattrReply {
     fn fail(self, errno: fuser::Errno) {
         self.reply.error(errno);
     }
+}
+
+/// Adds an entry to a listing with attributes; `true` if there is no room for it.
+fn add_found(
+    reply: &mut fuser::ReplyDirectoryPlus,
+    name: &[u8],
+    offset: u64,
+    (attr, time): &(Attr, Duration),
+) -> bool {
+    use std::os::unix::ffi::OsStrExt;
+    let (name, attr) = (std::ffi::OsStr::from_bytes(name), file_attr(attr));
+    reply.add(attr.ino, offset, name, time, &attr, GENERATION)
 }
 
 /// The kernel's word for a kind of lock.

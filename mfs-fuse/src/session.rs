@@ -175,6 +175,12 @@ impl PageCache for KernelPages {
         }
     }
 
+    fn list(&self, ino: InodeNo, opens: &mut (dyn FnMut(u32) + Send)) {
+        if let Err(error) = self.own.list(ino, opens) {
+            tracing::debug!(%ino, %error, "the kernel was not given the files of a directory");
+        }
+    }
+
     fn length(&self, ino: InodeNo) -> Option<u64> {
         self.own.taken(ino).ok()
     }

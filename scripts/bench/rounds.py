@@ -48,6 +48,18 @@ def walk(directory, inputs):
         yield row, timed(["du", "-s", directory])
 
 
+def many(directory, inputs):
+    files = 5000
+    loop = lambda operation: each(f"{inputs}/loops {operation} {directory} {files} 4096 1 600")
+    if not os.listdir(directory):
+        loop("create")
+    for row, operation in [("stat one of 5,000 files, client cold", "stat"), ("read one of them, client cold", "read")]:
+        cool(directory)
+        yield row, loop(operation)
+    cool(directory)
+    yield "du of them, client cold", timed(["du", "-s", directory])
+
+
 def large(directory, inputs):
     file, mebibytes = f"{directory}/file", 128
     yield "write 1 MiB in sequence", timed(f"{inputs}/loops fill {file} {mebibytes}") / mebibytes
@@ -58,7 +70,7 @@ def large(directory, inputs):
     os.unlink(file)
 
 
-GROUPS = {"small": small, "mixed": mixed, "walk": walk, "large": large}
+GROUPS = {"small": small, "mixed": mixed, "walk": walk, "many": many, "large": large}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

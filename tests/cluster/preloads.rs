@@ -1,4 +1,4 @@
-//! A mount opens its own files to have the kernel read ahead in them: that keeps it neither from going nor from dying.
+//! A mount opens its own files to have the kernel read ahead in them, and its directories to prime it: that keeps it neither from going nor from dying.
 
 use mfs_tests::Setup;
 
@@ -15,10 +15,13 @@ fn read(pages: usize) -> String {
 fn a_mount_that_preloads_can_be_unmounted_detached_and_killed() {
     let cluster = Setup::nodes(2).up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));
-    n2.run("seq -f %015.0f 0 1048575 >/data/f");
+    n2.run(
+        "seq -f %015.0f 0 1048575 >/data/f && mkdir /data/d && cd /data/d && seq 500 | xargs touch",
+    );
+    n1.run("du /mfs/n2/data/d && umount /mfs && mount /mfs");
     n1.run(&format!("(cd /mfs/n2/data && {}) && umount /mfs && mount /mfs", read(32)));
     // It does not find itself at its place any more.
-    n1.run(&format!("cd /mfs/n2/data && umount -l /mfs && {}", read(4_096)));
+    n1.run(&format!("cd /mfs/n2/data && umount -l /mfs && du d && {}", read(4_096)));
     n1.run("MFS_FAIL=preload=kill mount /mfs");
     let said = n1.refused(&format!("cd /mfs/n2/data && {}", read(4_096)));
     assert!(said.contains("Errno"), "it has waited for the dead: {said}");

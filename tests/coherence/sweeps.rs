@@ -15,6 +15,7 @@ cases! {
         so_does_who_lists_a_tree_of_his_own_node,
         a_walk_by_names_through_the_own_node_lists_its_directories,
         a_large_directory_of_the_own_node_is_remembered_after_one_look,
+        the_kernel_is_primed_with_files_that_are_as_new_as_any,
         a_huge_directory_is_not_listed_for_some_of_its_names,
         who_reads_all_over_a_file_gets_it_by_few_messages,
         what_the_kernel_has_preloaded_is_as_new_as_its_file,
@@ -104,6 +105,25 @@ fn a_large_directory_of_the_own_node_is_remembered_after_one_look(two: &Two<'_>)
     let line = "test $(ls -l | wc -l) = 3001";
     let directly = quiet.counted_by(DIRECT, || drop(quiet.run(line)));
     assert!(directly.get("Lookup").is_none_or(|names| *names < 200), "{directly:?}");
+}
+
+/// All names are read before one is used, as by du(1): the kernel would look up each. The last fifth nobody has used when it is changed.
+fn the_kernel_is_primed_with_files_that_are_as_new_as_any(two: &Two<'_>) {
+    for (directory, node) in [("other", two.node_of_a()), ("own", two.home().0)] {
+        at_home(two, &format!("mkdir {directory} && cd {directory} && seq 1500 | xargs touch"));
+        let program = format!(
+            "import os; names = os.listdir(); [os.stat(name) for name in names[:1200]]\n\
+            gone, grown, replaced, moved = (os.path.join('{}/{directory}', name) for name in names[-4:])\n\
+            os.truncate(grown, 7); assert os.stat(names[-3]).st_size == 7\n\
+            os.unlink(gone); assert not os.path.exists(names[-4])\n\
+            os.rename(moved, replaced); assert os.stat(names[-2]).st_ino == os.stat(replaced).st_ino\n\
+            assert sorted(os.listdir()) == sorted(names[:-4] + names[-3:-1])",
+            two.through("/mfs").display()
+        );
+        let line = format!("cd {directory} && python3 -I -c \"{program}\"");
+        let [requests] = Quiet::mount_at(node, two).raised_by(&line, [REQUESTS]);
+        assert!(requests < 900, "1,200 files of the {directory} node took {requests} requests");
+    }
 }
 
 /// Long names make it so by few entries.

@@ -15,7 +15,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{join, poll_fn};
 use mfs::clock::since_boot;
+use mfs::eager;
 use mfs::sync::Mutex;
 use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
 
@@ -209,6 +211,25 @@ impl MountedFs {
         }
     }
 
+    /// What goes on with the listing of a directory of this node, if that is unfinished, now that many of its files were looked
+    /// up. Who takes them in their order misses none until all that were fetched are used up.
+    pub(super) fn list_on(
+        self: &Arc<Self>,
+        asker: Asker,
+        ino: InodeNo,
+        (node, file): (NodeId, &FileId),
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.nodes.local(node)?;
+        self.unfinished.0.lock().as_ref().filter(|last| (last.0, &last.1) == (node, file))?;
+        let fs = Arc::clone(self);
+        Some(async move {
+            let request = Request::of(asker);
+            if let Ok(place) = fs.place(&request.origin(), ino, Errno::NotDir).await {
+                fs.list_ahead(&request, ino, &place, Missed::add_all).await;
+            }
+        })
+    }
+
     async fn list_at(&self, request: &Request, ino: InodeNo, place: &Place, entries: u32) -> bool {
         let attr = self.cache.node(place.node).attr_if_held(since_boot(), place.home);
         let here =
@@ -242,13 +263,26 @@ impl MountedFs {
             listed.collecting.as_ref().is_some_and(|so_far| cache.has_still(place.home, so_far))
         };
         let mut listed = before.filter(is_true).unwrap_or_default();
-        for _ in 0..entries.div_ceil(LISTING_STRETCH) {
-            let after = listed.fetched.as_ref().and_then(Fetched::last).unwrap_or(0);
-            self.fetch(open, asker, after, &mut listed).await?;
-            if listed.fetched.as_ref().is_none_or(|fetched| fetched.end) {
-                cache.has_listed(since_boot(), place.home);
-                return Ok(());
-            }
+        let mut after = listed.fetched.as_ref().and_then(Fetched::last).unwrap_or(0);
+        let mut stretch = self.ask_for(open, asker, after).await?;
+        for left in (0..entries.div_ceil(LISTING_STRETCH)).rev() {
+            let going_on =
+                stretch.1.result.as_ref().ok().filter(|listing| !listing.end && left > 0);
+            let Some(next) = going_on.and_then(|listing| Some(listing.entries.last()?.cookie))
+            else {
+                break;
+            };
+            // The home looks at the next stretch while this one is taken in, if the request leaves first.
+            let mut asking = std::pin::pin!(self.ask_for(open, asker, next));
+            let asking = poll_fn(|context| eager::at_once(|| asking.as_mut().poll(context)));
+            let (asked, taken) =
+                join(asking, self.take_in(open, asker, (after, stretch), &mut listed)).await;
+            (after, stretch) = (next, taken.and(asked)?);
+        }
+        self.take_in(open, asker, (after, stretch), &mut listed).await?;
+        if listed.fetched.as_ref().is_none_or(|fetched| fetched.end) {
+            cache.has_listed(since_boot(), place.home);
+            return Ok(());
         }
         *self.unfinished.0.lock() = Some((place.node, place.file.clone(), listed));
         Ok(())

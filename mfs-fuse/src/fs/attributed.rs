@@ -39,7 +39,7 @@ pub struct AttributedPage {
 }
 
 /// What an entry leads to, counted as looked up, and how long the kernel may believe it.
-type Found = (Attr, Duration);
+pub(super) type Found = (Attr, Duration);
 
 // === impl MountedFs ===
 
@@ -95,7 +95,12 @@ impl MountedFs {
     }
 
     /// What a name in a directory leads to, if that is known for sure.
-    fn listed(&self, uid: u32, parent: InodeNo, name: &FileName) -> Option<Result<Found, Errno>> {
+    pub(super) fn listed(
+        &self,
+        uid: u32,
+        parent: InodeNo,
+        name: &FileName,
+    ) -> Option<Result<Found, Errno>> {
         // What is mounted on these would go if the kernel were given anything else while their home is away.
         if let Some(point) = self.known_point(parent, name) {
             return Some(Ok((point, Duration::ZERO)));
@@ -164,6 +169,16 @@ impl MountedFs {
         }
     }
 
+    /// Gives the kernel an entry by `take`, which says if there is no room for it. Whether there was; else it is not counted.
+    pub(super) fn offer(&self, found: Found, take: impl FnOnce(&Found) -> bool) -> bool {
+        let found = self.as_shown(found);
+        let is_full = take(&found);
+        if is_full {
+            self.inodes.forget(found.0.ino, 1);
+        }
+        !is_full
+    }
+
     /// What stands for a file that only its name is known of; it is looked up before it is used.
     fn unknown(&self, parent: InodeNo, home: InodeNo, kind: FileKind) -> Option<Found> {
         let (Subject::File { node, .. } | Subject::NodeRoot(node)) = self.inodes.find(parent)?
@@ -228,9 +243,7 @@ impl AttributedPage {
             });
             match found {
                 Some(Ok(found)) => {
-                    let found = self.fs.as_shown(found);
-                    if take(&name, offset, &found) {
-                        self.fs.inodes.forget(found.0.ino, 1);
+                    if !self.fs.offer(found, |found| take(&name, offset, found)) {
                         return;
                     }
                 }

@@ -229,6 +229,7 @@ impl MountedFs {
 
     /// An open of a directory is released.
     pub fn has_closed_directory(&self, ino: InodeNo, fh: Fh) {
+        self.end_priming(fh);
         if let Some(directory) = self.kept_listings.0.lock().get_mut(&ino) {
             directory.user.take_if(|user| user.fh == fh);
         }

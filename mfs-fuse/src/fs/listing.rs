@@ -154,7 +154,12 @@ impl MountedFs {
     }
 
     /// Asks for the stretch of a directory after this cookie.
-    async fn ask_for(&self, open: &OpenFile, asker: Asker, after: u64) -> Result<Stretch, Errno> {
+    pub(super) async fn ask_for(
+        &self,
+        open: &OpenFile,
+        asker: Asker,
+        after: u64,
+    ) -> Result<Stretch, Errno> {
         if after == 0
             && let Some(whole) = self.ask_for_whole(open, asker).await
         {
@@ -217,7 +222,7 @@ impl MountedFs {
     }
 
     /// Fetches the stretch of a directory after this cookie.
-    pub(super) async fn fetch(
+    async fn fetch(
         &self,
         open: &OpenFile,
         asker: Asker,
@@ -228,10 +233,21 @@ impl MountedFs {
             Some(coming) => coming.answer.await.ok(),
             None => None,
         };
-        let (stamp, answer) = match coming {
+        let stretch = match coming {
             Some(stretch) => stretch,
             None => self.ask_for(open, asker, after).await?,
         };
+        self.take_in(open, asker, (after, stretch), listed).await
+    }
+
+    /// Remembers the stretch that has come after this cookie.
+    pub(super) async fn take_in(
+        &self,
+        open: &OpenFile,
+        asker: Asker,
+        (after, (stamp, answer)): (u64, Stretch),
+        listed: &mut Listed,
+    ) -> Result<(), Errno> {
         let cache = self.cache.node(open.node);
         let (leases, changed, listing) = (answer.leases, answer.changed, answer.result?);
         if after == 0 {

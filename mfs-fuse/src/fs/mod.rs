@@ -5,7 +5,7 @@
 //!
 //! Lock order: `InodeMap::inner`, `HandleMap::inner`, `Nodes::roots`, the locks of `cache`, the tables of
 //! `Selections`, `Misses::by_thread`, `Moves::found`, `Forgotten::files`, `Growing::open`, `Points::found`,
-//! `Bound::names`, `Conflicts::untold`, `Backlog::inner`, `Preloads::inner`, the tables of `Later` and `Traffic::carried` are leaves; no two of them are held together, and
+//! `Bound::names`, `Conflicts::untold`, `Backlog::inner`, `Preloads::inner`, the tables of `Later` and `Priming`, and `Traffic::carried` are leaves; no two of them are held together, and
 //! none across an `.await`. `WriteBehind::files` is held while `cache` is asked, and before all of its locks; `Unmade::state` before all these.
 //! `KeptListings` comes before `InodeMap::inner` and the locks of `cache`.
 
@@ -47,6 +47,7 @@ pub mod pages;
 mod points;
 mod prefetch;
 mod preloads;
+mod priming;
 pub mod process;
 pub mod remote;
 mod removed;
@@ -79,6 +80,8 @@ pub use self::known::Believed;
 pub use self::listing::Page;
 pub use self::moved::NameCache;
 use self::preloads::Preloads;
+use self::priming::Priming;
+pub use self::priming::PrimingPage;
 
 use self::ahead::Unfinished;
 use self::backing::{Backing, Origin};
@@ -124,6 +127,7 @@ pub struct MountedFs {
     flights: Flights,
     prefetches: Prefetches,
     preloads: Preloads,
+    priming: Priming,
     kept_listings: KeptListings,
     unfinished: Unfinished,
     moves: Moves,
@@ -209,6 +213,7 @@ impl MountedFs {
             flights: Flights::default(),
             prefetches: Prefetches::default(),
             preloads: Preloads::default(),
+            priming: Priming::default(),
             kept_listings: KeptListings::default(),
             unfinished: Unfinished::default(),
             moves: Moves::default(),

@@ -210,6 +210,12 @@ impl Asker {
         }
     }
 
+    /// Whether others can list the directory in which the thread looks up a name: not if it may change that (fs/namei.c).
+    /// `false` also where it cannot be read.
+    pub fn shares_directory(self) -> bool {
+        self.only_looks() || self.waits_in().is_some_and(|line| opens_what_is_there(&line))
+    }
+
     /// Whether the thread has found the file by a path, in a system call that looks it up once more after ESTALE.
     pub fn goes_by_path(self) -> bool {
         self.tid != 0 && self.waits_in().is_some_and(|line| names_a_path(&line))
@@ -341,6 +347,14 @@ fn system_call(line: &str) -> Option<(i64, u64)> {
     let number = words.next()?.parse().ok()?;
     let second = words.nth(1)?.strip_prefix("0x")?;
     Some((number, u64::from_str_radix(second, 16).ok()?))
+}
+
+/// Whether the system call in such a line is openat(2) without O_CREAT.
+fn opens_what_is_there(line: &str) -> bool {
+    let flags = line.split_whitespace().nth(3).and_then(|word| word.strip_prefix("0x"));
+    let flags = flags.and_then(|word| u64::from_str_radix(word, 16).ok());
+    system_call(line).is_some_and(|(call, _)| call == libc::SYS_openat)
+        && flags.is_some_and(|flags| flags & libc::O_CREAT as u64 == 0)
 }
 
 /// Whether the system call in such a line takes a path, and not a descriptor in place of it.

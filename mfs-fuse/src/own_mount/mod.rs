@@ -1,4 +1,4 @@
-//! `OwnMount`, the mount as its own user: has the kernel see how long a file is, which it refuses to load beyond (SIGBUS), or read ahead in it.
+//! `OwnMount`, the mount as its own user: has the kernel see how long a file is, which it refuses to load beyond (SIGBUS), read ahead in it, or list a directory.
 //!
 //! The kernel takes a length from the answer to a question of its own only. FUSE_NOTIFY_STORE would raise it, too,
 //! but puts bytes into a page that may have been changed meanwhile. So the file is looked at as by any program:
@@ -14,11 +14,14 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use mfs::types::InodeNo;
-use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, StatxFlags};
+use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, RawDir, StatxFlags};
 use rustix::io::Errno;
 
 /// How often it is looked. The kernel drops the answer if the length was changed through it meanwhile.
 const MOST_LOOKS: usize = 16;
+
+/// Bytes of a listing that are asked for at a time, as by readdir(3).
+const LISTED_AT_ONCE: usize = 32 << 10;
 
 /// Where the mount was made, and how it is told from what is there after `umount -l`.
 #[derive(Debug, Clone)]
@@ -87,22 +90,27 @@ impl OwnMount {
         ranges: &[Range<u64>],
         opens: &mut (dyn FnMut(u32) + Send),
     ) -> io::Result<()> {
-        let advise = || {
-            opens(rustix::thread::gettid().as_raw_nonzero().get().cast_unsigned());
-            // A thread that waits for an answer cannot be killed. If it kept /dev/fuse open, the mount of a killed daemon would
-            // hang until its guardian ends it.
-            sys::give_up_descriptors()?;
+        apart(opens, || {
             let file = self.open_as(ino, OFlags::RDONLY | OFlags::NONBLOCK)?;
             for range in ranges {
                 let length = NonZeroU64::new(range.end - range.start);
                 rustix::fs::fadvise(&file, range.start, length, Advice::WillNeed)?;
             }
             Ok(())
-        };
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().name("mfs-ahead".to_owned());
-            let ended = thread.spawn_scoped(scope, advise)?.join();
-            ended.unwrap_or_else(|_| Err(io::Error::other("its thread panicked")))
+        })
+    }
+
+    /// Has the kernel list a directory to its end. `opens` is told before which thread is going to open it.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`], of beginning a thread, and of getdents(2).
+    pub(crate) fn list(&self, ino: InodeNo, opens: &mut (dyn FnMut(u32) + Send)) -> io::Result<()> {
+        apart(opens, || {
+            let directory = self.open_as(ino, OFlags::RDONLY | OFlags::DIRECTORY)?;
+            let mut buffer = Vec::with_capacity(LISTED_AT_ONCE);
+            let mut listing = RawDir::new(directory, buffer.spare_capacity_mut());
+            while listing.next().transpose()?.is_some() {}
+            Ok(())
         })
     }
 
@@ -119,6 +127,25 @@ impl OwnMount {
     fn has(&self, from: impl AsFd, path: &Path) -> bool {
         device(from, path).is_ok_and(|device| device == (0, self.connection))
     }
+}
+
+/// Does `work` on a new thread that has none of the process's descriptors, and whose number `opens` is told first.
+fn apart(
+    opens: &mut (dyn FnMut(u32) + Send),
+    work: impl FnOnce() -> io::Result<()> + Send,
+) -> io::Result<()> {
+    let work = || {
+        opens(rustix::thread::gettid().as_raw_nonzero().get().cast_unsigned());
+        // A thread that waits for an answer cannot be killed. If it kept /dev/fuse open, the mount of a killed daemon would
+        // hang until its guardian ends it.
+        sys::give_up_descriptors()?;
+        work()
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("mfs-ahead".to_owned());
+        let ended = thread.spawn_scoped(scope, work)?.join();
+        ended.unwrap_or_else(|_| Err(io::Error::other("its thread panicked")))
+    })
 }
 
 /// The major and minor number of the file system that a path leads to, which is not asked.

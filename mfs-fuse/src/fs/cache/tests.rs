@@ -398,6 +398,8 @@ impl PageCache for Kernel {
 
     fn expire(&self, _: InodeNo, _: &FileName) {}
 
+    fn list(&self, _: InodeNo, _: &mut (dyn FnMut(u32) + Send)) {}
+
     fn read_ahead(&self, _: InodeNo, _: &[std::ops::Range<u64>], _: &mut (dyn FnMut(u32) + Send)) {}
 
     fn see_length(&self, _: InodeNo) {}

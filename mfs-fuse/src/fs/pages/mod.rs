@@ -60,6 +60,9 @@ pub trait PageCache: Send + Sync + std::fmt::Debug {
     /// until that is answered.
     fn read_ahead(&self, ino: InodeNo, ranges: &[Range], opens: &mut (dyn FnMut(u32) + Send));
 
+    /// Has the kernel list a directory, which is opened in the same way. Blocks until it is at its end.
+    fn list(&self, ino: InodeNo, opens: &mut (dyn FnMut(u32) + Send));
+
     /// Has the kernel ask how long a file is. Blocks until it is answered.
     fn see_length(&self, ino: InodeNo);
 

@@ -117,6 +117,13 @@ impl Pages {
         }
     }
 
+    /// See [`PageCache::list`](super::PageCache::list).
+    pub fn list(&self, ino: InodeNo, opens: &mut (dyn FnMut(u32) + Send)) {
+        if let Some(kernel) = self.kernel.get() {
+            kernel.list(ino, opens);
+        }
+    }
+
     /// Has the kernel drop the listing that it keeps of a directory. Blocks while that is being read.
     pub fn drop_listing(&self, ino: InodeNo) {
         self.drop_pages(ino, &(0..u64::MAX));
