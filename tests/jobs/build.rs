@@ -1,8 +1,11 @@
 //! A build that is spread over nodes, with its sources at home.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use mfs_tests::Setup;
+use mfs_tests::{Setup, eventually};
+
+use super::lend::load;
 
 /// Sources of a program of sixteen parts that are compiled apart, and its makefile. `$(ON)` stands before each
 /// compilation; where it ran is noted.
@@ -39,6 +42,10 @@ fn a_build_is_spread_over_nodes_and_comes_out_as_at_home() {
     let n1 = cluster.node(1);
     n1.run(SOURCES);
     n1.run("cp -r /data/src /data/alone && make -C /data/alone -j2 ON= >/dev/null");
+    // A node that has not been heard of gets no job, once another has.
+    eventually("n1 knows all loads", Duration::from_secs(60), || {
+        ["n2", "n3"].iter().all(|node| !load(n1, node).is_null())
+    });
     n1.run("make -C /data/src -j8 ON='mfs run --' >/dev/null 2>&1");
     let sums =
         |place: &str| n1.run(&format!("cd /data/{place} && sha256sum *.o program && ./program"));

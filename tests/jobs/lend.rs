@@ -10,7 +10,7 @@ use super::{shell, text};
 const LONG: Duration = Duration::from_secs(60);
 
 /// The load of a node, as another sees it; null if it knows nothing.
-fn load(by: Node<'_>, of: &str) -> Value {
+pub(super) fn load(by: Node<'_>, of: &str) -> Value {
     let shown: Value = serde_json::from_str(&by.run("mfs nodes --json")).expect("it prints JSON");
     let nodes = shown["nodes"].as_array().expect("a list");
     nodes.iter().find(|node| node["name"] == of).expect("it is a member")["load"].clone()
