@@ -100,10 +100,11 @@ fn the_daemon_of_a_detached_mount_leaves_the_next_one_alone() {
 fn others_are_answered_while_the_thread_of_a_lone_program_stands_still() {
     let cluster = Setup::nodes(1).up();
     let n1 = cluster.node(1);
-    n1.run("mkdir /data/d && cd /data/d && seq 500 | xargs touch && echo text >/data/f");
-    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=found@400=hold mount /mfs");
+    // Too few to be primed: each is looked up.
+    n1.run("mkdir /data/d && cd /data/d && seq 120 | xargs touch && echo text >/data/f");
+    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=found@110=hold mount /mfs");
     // The FIFO opens when the thread is held, which goes on when it is closed.
-    let line = "cd /mfs/n1/data/d; stat $(seq 500) >/dev/null & \
+    let line = "cd /mfs/n1/data/d; stat $(seq 120) >/dev/null & \
         timeout 60 sh -c 'cat ../f 3>/run/mfs/go-on' && wait $!";
     assert_eq!(n1.run(line), "text");
 }

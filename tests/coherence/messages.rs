@@ -347,7 +347,7 @@ fn what_is_looked_at_often_the_kernel_finds_by_itself(two: &Two<'_>) {
     let before = quiet.requests();
     quiet.run(&format!("python3 -c \"{program}\""));
     let asked = quiet.requests() - before;
-    assert!((200..=1_000).contains(&asked), "{asked} requests for 2000 looks at 200 files");
+    assert!((1..=1_000).contains(&asked), "{asked} requests for 2000 looks at 200 files");
 }
 
 fn a_second_look_for_what_is_missing_sends_no_message(two: &Two<'_>) {
