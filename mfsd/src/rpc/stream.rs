@@ -29,8 +29,8 @@ const LISTED_ENTRY: usize = 512;
 /// Largest value, or list of names, of extended attributes.
 const XATTR: usize = 64 << 10;
 
-/// Requests of no more than so many units wait for no room.
-const SMALL: usize = 2;
+/// Requests of no more than so many units wait for no room: one for the request, one for a page, one for 1,024 groups of its caller.
+const SMALL: usize = 3;
 
 /// One stream of a peer.
 pub(super) struct Conversation<T: Tree> {
