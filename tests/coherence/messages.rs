@@ -341,13 +341,14 @@ fn a_second_stat_sends_no_message(two: &Two<'_>) {
 
 /// Names and attributes, as long as they are leased.
 fn what_is_looked_at_often_the_kernel_finds_by_itself(two: &Two<'_>) {
-    two.a.shell("mkdir d && cd d && for n in $(seq 200); do echo $n > $n; done");
+    // Too few to be primed: each is looked up.
+    two.a.shell("mkdir d && cd d && for n in $(seq 100); do echo $n > $n; done");
     let quiet = Quiet::mount(two);
-    let program = "import os; [os.stat(f'd/{n}') for _ in range(10) for n in range(1, 201)]";
+    let program = "import os; [os.stat(f'd/{n}') for _ in range(20) for n in range(1, 101)]";
     let before = quiet.requests();
     quiet.run(&format!("python3 -c \"{program}\""));
     let asked = quiet.requests() - before;
-    assert!((1..=1_000).contains(&asked), "{asked} requests for 2000 looks at 200 files");
+    assert!((100..=1_000).contains(&asked), "{asked} requests for 2000 looks at 100 files");
 }
 
 fn a_second_look_for_what_is_missing_sends_no_message(two: &Two<'_>) {
