@@ -36,8 +36,24 @@ def small(directory, inputs):
 
 def mixed(directory, inputs):
     yield "write 4 KiB and sync", timed(f"dd if=/dev/zero of={directory}/f bs=4k count=200 oflag=dsync") / 200
+    yield "sync a directory", timed(["sync", *[directory] * 200]) / 200
     yield "copy 60 C files", timed(f"cp -a {inputs}/project {directory}/copy")
     yield "rm -r of them", timed(f"rm -r {directory}/copy")
+
+
+def changes(directory, inputs):
+    """The top directory is synced or removed within the time: its home may make changes later."""
+    top, files = f"{directory}/top", 3000
+    loop = lambda operation: timed(f"{inputs}/loops {operation} {top} {files} 4096 1 600 && sync {top}") / files
+    os.mkdir(top)
+    yield "create one of 3,000 files", loop("create")
+    loop("read")
+    yield "rm -r of them, after they were read", timed(["rm", "-r", top])
+    os.mkdir(top)
+    yield "tar x of 10,000 files", timed(f"tar xf {inputs}/tree.tar -C {top} && sync {top}")
+    cool(directory)
+    run(["du", "-s", top])
+    yield "rm -r of those", timed(["rm", "-r", top])
 
 
 def walk(directory, inputs):
@@ -70,7 +86,7 @@ def large(directory, inputs):
     os.unlink(file)
 
 
-GROUPS = {"small": small, "mixed": mixed, "walk": walk, "many": many, "large": large}
+GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "large": large}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

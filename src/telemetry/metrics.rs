@@ -111,6 +111,9 @@ metrics! {
     /// Readings that were answered from memory by the thread that took the request.
     SERVER_READS_IN_PLACE: Counter = "mfs_server_reads_in_place_total",
         Counter, Count, Stable, Daemon;
+    /// Creations and removals that were answered together with an earlier one of their directory.
+    SERVER_CHANGES_BATCHED: Counter = "mfs_server_changes_batched_total",
+        Counter, Count, Stable, Daemon;
     /// Bytes of file data written for peers and mounts.
     SERVER_WRITTEN_BYTES: Counter = "mfs_server_written_bytes_total",
         Counter, Bytes, Stable, Daemon;

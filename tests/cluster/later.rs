@@ -56,6 +56,26 @@ fn who_removes_and_closes_does_not_wait_for_the_home() {
     is_done(&cluster, "1 2 3 4 5 6 7 8 9 10");
 }
 
+/// Nor in a directory that takes several messages to list; and the leases on files that were read go with their removals.
+#[test]
+fn who_clears_a_large_directory_does_not_wait_and_is_asked_for_nothing() {
+    let cluster = Setup::nodes(2).mfs_only().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("mkdir -p /data/d && cd /data/d && for n in $(seq 2500); do echo $n >$n; done");
+    let program = "import os, sys; os.chdir('/mfs/n2/data/d')
+names = [str(n) for n in range(1, 13)]
+for name in names: open(name).read()
+os.listdir(); print('begun', flush=True); sys.stdin.readline()
+for name in names: os.unlink(name)
+print('done')";
+    let recalls = || n1.mount_figures()["mfs_client_recalls_received_total"].as_u64().unwrap_or(0);
+    assert_eq!(n1.run_paused(program, &[], || n2.stop()), "done");
+    let before = recalls();
+    n2.start();
+    eventually("all is done at the home", LONG, || n2.run("ls /data/d | wc -l") == "2488");
+    assert!(recalls() < before + 6, "{before} before: {}", n1.mount_figures());
+}
+
 /// What was answered is done when the home's mfsd is killed before it has heard of it.
 #[test]
 fn what_was_answered_outlives_the_daemon_of_the_home() {

@@ -67,8 +67,11 @@ fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for(
     let program = "pause(); [put(n) for n in range(40)]; print('done')";
     assert_eq!(run(&cluster, "d", program, || {}), "done");
     assert_eq!(n2.root().join("data/d").read_dir().expect("it is there").count(), 0);
+    let figure = |name: &str| n2.daemon_figures()[name].as_u64().expect("a number");
+    eventually("others wait their turn", LONG, || figure("mfs_server_changes_delayed_total") > 8);
     n2.run("echo >/run/mfs/go-on");
     assert!(has_all(n2, "/mfs/n2/data/d", 40) && has_all(n2, "/data/d", 40));
+    assert!(figure("mfs_server_changes_batched_total") >= 7, "{}", n2.daemon_figures());
     // Python looks for modules where it stands, by an opening and a closing.
     let counts =
         ["Create", "Write", "SetAttributes", "Flush", "Release"].map(|name| sent(n1, name));

@@ -110,8 +110,8 @@ impl Missed {
         None
     }
 
-    /// One was removed, and the home was waited for. Of a directory that does not fit into a message nobody gets the lease for
-    /// which it is listed, so that is tried ever more seldom.
+    /// One was removed, and the home was waited for. The lease for which the directory is listed comes with its last names, and
+    /// only if nobody else looks there, so that is tried ever more seldom.
     pub(super) const fn add_removal(&mut self, _: Duration) -> Option<u32> {
         self.count(FIRST / 2)
     }

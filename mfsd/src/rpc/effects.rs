@@ -41,8 +41,6 @@ pub(super) struct Effects<'a> {
     pub(super) directories: SmallVec<[Subject<'a>; 2]>,
     /// The file whose attributes (or those of what it lists) the answer tells.
     pub(super) attributes: Option<Told<'a>>,
-    /// It lists a directory from the beginning on.
-    pub(super) lists_from_start: bool,
     /// It makes a file: the like of it the client may do later.
     pub(super) may_be_deferred: bool,
     /// It makes a directory, whose names are known then: there are none.
@@ -209,7 +207,6 @@ impl<'a> Effects<'a> {
                     Directory::Open(open) => Subject::Open(*open),
                     Directory::File(file) => Subject::File(file),
                 }],
-                lists_from_start: op.cookie == 0,
                 attributes: op.attributes.then_some(Told::Listed),
                 ..Self::default()
             },
@@ -243,11 +240,6 @@ impl<'a> Effects<'a> {
             Err(Failure::File(errno)) => Some(*errno) == self.telling_error,
             Err(Failure::Protocol(_)) => false,
         }
-    }
-
-    /// Whether the answer tells all names of a directory.
-    pub(super) fn lists_whole(&self, answer: &Answer) -> bool {
-        self.lists_from_start && matches!(answer, Ok(Outcome::Listing(listing)) if listing.end)
     }
 
     /// The files that the request names and the answer tells of, with their kinds as far as they are known.

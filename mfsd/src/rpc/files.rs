@@ -139,6 +139,7 @@ impl<T: Tree> FilesService<T> {
                 parked: Mutex::default(),
                 once: Once::new(intents),
                 lines: Default::default(),
+                batches: Default::default(),
                 parting: Mutex::default(),
                 names: OnceLock::new(),
                 sweeping: AtomicBool::new(false),

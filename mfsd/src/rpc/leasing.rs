@@ -410,7 +410,7 @@ impl<T: Tree> Dispatch<T> {
         };
         let may_defer = !directories.is_empty()
             && session.has(features::DEFERS)
-            && (effects.lists_whole(answer) || effects.may_be_deferred)
+            && (ends_listing(answer) || effects.may_be_deferred)
             && !effects.directories.first().is_some_and(|listed| self.is_fixed(session, *listed));
         let behind = |ino| if may_defer { defers(ino) } else { Leases::empty() };
         let names = directories.iter().map(|ino| (*ino, Leases::DIRECTORY | behind(*ino)));
@@ -486,8 +486,7 @@ impl<T: Tree> Dispatch<T> {
         };
         let watched = |attr: &Attr| T::covers(&telling.watched, attr.ino);
         // Who reads a directory to its end changes the time of access.
-        let is_read = matches!(answer, Ok(Outcome::Listing(listing)) if listing.end);
-        let read = effects.directories.iter().copied().filter(|_| is_read);
+        let read = effects.directories.iter().copied().filter(|_| ends_listing(answer));
         let changed = effects.untold().chain(read);
         telling.changed = changed.filter_map(look).filter(watched).collect();
         let moved = effects.renames.map(|(parent, name)| self.tree.entry_of_name(parent, name));
@@ -560,6 +559,11 @@ impl<T: Tree> Dispatch<T> {
     ) -> Option<InodeNo> {
         self.number(session, subject).filter(|number| T::covers(watched, *number))
     }
+}
+
+/// Whether an answer tells the last names of a directory.
+fn ends_listing(answer: &Answer) -> bool {
+    matches!(answer, Ok(Outcome::Listing(listing)) if listing.end)
 }
 
 /// Says of each entry whether the lease of attributes that goes with a listing concerns it, to a client that

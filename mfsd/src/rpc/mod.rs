@@ -10,7 +10,7 @@
 //!     Session::replies, Session::opens, Session::waits   (never two at once)
 //!       Run::state
 //!   Lane::inner, Dispatch::sweeping                      (leaves)
-//!   Lines::waiting                                       (a leaf)
+//!   Lines::waiting, Batches::open                        (leaves)
 //!   Intents::inner                                       (a leaf)
 //!   Settling::inner                                      (a leaf)
 //!   Ledger::names                                        (a leaf; files are written under it)

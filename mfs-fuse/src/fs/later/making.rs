@@ -59,7 +59,7 @@ struct Created {
 impl Making {
     /// Waits for what is to be in the file, and has it made.
     pub(super) async fn run(self, deferred: Deferred) {
-        let _ = timeout(LATEST, self.under_way.change.wanted.notified()).await; // either way
+        let _ = timeout(LATEST, self.under_way.due(self.unmade.closed.notified())).await; // either way
         let contents = self.unmade.take(since_boot());
         let mut made = self.make(&self.create.name, &contents).await;
         let is_copy = made.answer.result == Err(Errno::Exist);

@@ -4,15 +4,16 @@
 //! nobody else remembers anything: who looks there asks the home, and the home asks this mount, which returns its lease
 //! when all is done. So everybody sees what was answered.
 //!
-//! A removal is sent at once (`removal`). A new file waits for its bytes and its closing (`unmade`), and goes with them by one
-//! message (`making`). Changes of different names are under way beside one another; whatever else concerns their directory,
-//! their name or their file waits until they are done.
+//! A removal is ready at once (`removal`). A new file waits for its bytes and its closing (`unmade`), and goes with them by one
+//! message (`making`). What is ready leaves with others (`batch`). Changes of different names are under way beside one another;
+//! whatever else concerns their directory, their name or their file has them sent, and waits until they are done.
 //!
 //! What could not be done is told by the next fsync(2) of its directory, and logged. Programs then wait for that home for a
 //! while, and so hear of the next refusal themselves.
 //!
 //! Lock order: `Later::changes` is a leaf.
 
+mod batch;
 mod making;
 mod removal;
 mod unmade;
@@ -21,12 +22,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mfs::client::{Answered, Returns};
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, NodeId};
 use tokio::sync::{Notify, watch};
 
+use self::batch::Batch;
 pub(super) use self::unmade::UnmadeFiles;
 use super::MountedFs;
 use super::cache::{Cache, Changing};
@@ -44,6 +47,7 @@ pub struct Later {
     changes: Mutex<Vec<Arc<Change>>>,
     /// How many those are.
     count: AtomicUsize,
+    batch: Batch,
 }
 
 /// One change of a name.
@@ -176,6 +180,17 @@ impl Awaited {
 
 // === impl UnderWay ===
 
+impl UnderWay {
+    /// Waits until it is to be sent: when somebody waits for it, or with the next batch after it is `ready`.
+    async fn due(&self, ready: impl Future<Output = ()>) {
+        tokio::select! {
+            biased;
+            () = self.change.wanted.notified() => {}
+            () = ready.then(|()| self.later.batch.join()) => {}
+        }
+    }
+}
+
 impl Drop for UnderWay {
     fn drop(&mut self) {
         let mut changes = self.later.changes.lock();
@@ -259,8 +274,6 @@ impl MountedFs {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
 
     fn file(number: u64) -> Key {

@@ -12,6 +12,9 @@ use crate::fs::cache::{Changing, Deferred, Reached};
 use crate::fs::inode_map::Subject;
 use crate::fs::process::Asker;
 
+/// A file of more bytes waits for no batch: its room may be needed for what is written next.
+const SMALL: u64 = 1 << 20;
+
 // === impl MountedFs ===
 
 impl MountedFs {
@@ -46,14 +49,19 @@ impl MountedFs {
         let under_way = self.cache.later.begin(before, name, Some(removed))?;
         // The lease is looked at once more: a home that has asked for it meanwhile was not told to wait for this.
         let deferred = Deferred::removal(&cache, since_boot(), at, name, (file.clone(), removed))?;
-        Changing::begin_unnaming(Arc::clone(&cache), removed).end(now, &Answered::without(Ok(())));
+        let unnaming = Changing::begin_unnaming(Arc::clone(&cache), removed);
         cache.has_renamed(removed, (home, name), None);
         let (fs, name, caller) = (Arc::clone(self), name.clone(), asker.caller());
         Some(async move {
+            if attr.size <= SMALL {
+                under_way.due(async {}).await;
+            }
+            let returns = fs.forgo_handle((node, removed));
             // Who has asked may have ended.
             let origin = Origin::of(Asker { tid: 0, ..asker }, &caller);
-            let unlink = op::Unlink { parent: directory, name, known: vec![file], returns: false };
+            let unlink = op::Unlink { parent: directory, name, known: vec![file], returns };
             let answer = backing.call_leased(&origin, unlink).await;
+            unnaming.end(since_boot(), &Answered::without(Ok(())));
             deferred.end(since_boot(), &answer, None);
             if let Err(errno) = answer.result {
                 fs.has_not_done(&under_way.change, errno);

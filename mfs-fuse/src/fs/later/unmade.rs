@@ -19,6 +19,7 @@ use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::op::{self, Contents, MAX_OPENED};
 use mfs::types::{Access, Attr, Errno, FileKind, FileName, InodeNo, OpenFlags, SetAttr};
+use tokio::sync::Notify;
 
 use super::making::Making;
 use super::{Awaited, Change};
@@ -53,6 +54,8 @@ pub(super) struct Unmade {
     /// Who has made it.
     pub(super) maker: Asker,
     change: Arc<Change>,
+    /// Nothing more is to be kept for it.
+    pub(super) closed: Notify,
     pub(super) state: Mutex<State>,
 }
 
@@ -177,7 +180,8 @@ impl MountedFs {
         let stage = Stage::Gathering;
         let state = State { stage, is_closed: false, attr: attr.clone(), data, written: now, set };
         let (change, state) = (Arc::clone(&under_way.change), Mutex::new(state));
-        let unmade = Arc::new(Unmade { ino, fh, maker: asker, change, state });
+        let unmade =
+            Arc::new(Unmade { ino, fh, maker: asker, change, closed: Notify::new(), state });
         self.unmade.insert(&unmade);
         let (name, open) = (name.clone(), remote.new_open());
         let create =
@@ -251,7 +255,7 @@ impl MountedFs {
         let stage = state.stage;
         drop(state);
         match stage {
-            Stage::Gathering => unmade.change.wanted.notify_one(),
+            Stage::Gathering => unmade.closed.notify_one(),
             Stage::Refused(_) => self.unmade.remove(fh),
             Stage::Sent | Stage::Made => {}
         }

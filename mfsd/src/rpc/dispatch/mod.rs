@@ -1,6 +1,7 @@
 //! From a request that was read to its answer: sessions' rules before, execution on a thread that may
 //! block, locks and open files after. What was begun is finished, whatever becomes of its stream.
 
+mod batches;
 mod entering;
 mod filling;
 mod lines;
@@ -25,10 +26,12 @@ use mfs::types::{
 };
 use mfs::wire::{Failure, ProtocolCode, Refusal, Request, features};
 
+use self::batches::Batches;
 use self::entering::enter;
 use self::lines::{Head, Lines};
 use super::coherence::{Asked, Asker, ChangeHold, Coherence};
 use super::effects::{Effects, Keeping};
+use super::lane;
 use super::ledger;
 use super::limits::Limits;
 use super::lock_waiters::LockWaiters;
@@ -60,6 +63,7 @@ pub(super) struct Dispatch<T: Tree> {
     pub(super) parked: Mutex<ParkedLocks<T::SharedLock>>,
     pub(super) once: Once,
     pub(super) lines: Lines<T>,
+    pub(super) batches: Batches<Job<T>>,
     /// Held while a conflict copy is written.
     pub(super) parting: Mutex<()>,
     pub(super) names: OnceLock<NamesOf>,
@@ -68,7 +72,7 @@ pub(super) struct Dispatch<T: Tree> {
 }
 
 /// One request on its way.
-struct Job<T: Tree> {
+pub(super) struct Job<T: Tree> {
     dispatch: Arc<Dispatch<T>>,
     session: Arc<Session<T>>,
     caller: Caller,
@@ -307,7 +311,13 @@ impl<T: Tree> Job<T> {
     /// Runs it when its peer's lane has room.
     fn submit(self) {
         let (session, dispatch) = (Arc::clone(&self.session), Arc::clone(&self.dispatch));
-        let run = Box::new(move || in_one_go(|| self.run()));
+        let run: lane::Job = match self.batch_key() {
+            None => Box::new(move || in_one_go(|| self.run().map_or((), eager::at_once))),
+            Some(key) => {
+                let Some(batch) = dispatch.batches.join(key, self) else { return };
+                Box::new(move || batch.work(|job| in_one_go(|| job.run())))
+            }
+        };
         session.share.lane.submit(run, |job| dispatch.tree.spawn(job));
     }
 
@@ -329,21 +339,22 @@ impl<T: Tree> Job<T> {
         effects
     }
 
-    /// Executes the request; on a thread that may block.
-    fn run(self) {
+    /// Executes the request; on a thread that may block. Gives what answers it, unless that is seen to.
+    fn run(self) -> Option<impl FnOnce() + use<T>> {
         self.dispatch.close_released(&self.session);
         if self.until.is_some_and(|until| clock::now() >= until) {
-            return self.finish(Err(Failure::File(Errno::TimedOut)), Executed::No);
+            self.finish(Err(Failure::File(Errno::TimedOut)), Executed::No);
+        } else if self.given_up.as_ref().is_some_and(|(_, flag)| flag.load(Ordering::Acquire)) {
+            self.finish(Err(Failure::File(Errno::Intr)), Executed::No);
+        } else {
+            let job = self.extend()?;
+            match job.operation.clone() {
+                Operation::SetLock(lock) => job.run_lock(lock),
+                Operation::Open(open) if job.sink.opening.is_none() => job.run_again(open.open),
+                operation => return job.run_once(operation),
+            }
         }
-        if self.given_up.as_ref().is_some_and(|(_, flag)| flag.load(Ordering::Acquire)) {
-            return self.finish(Err(Failure::File(Errno::Intr)), Executed::No);
-        }
-        let Some(job) = self.extend() else { return };
-        match job.operation.clone() {
-            Operation::SetLock(lock) => job.run_lock(lock),
-            Operation::Open(open) if job.sink.opening.is_none() => job.run_again(open.open),
-            operation => job.run_once(operation),
-        }
+        None
     }
 
     /// Announces the files that it changes by their names. `None` if they have to be waited for: it then
@@ -368,7 +379,7 @@ impl<T: Tree> Job<T> {
         coherence.extend(id, victims, self, Self::resume)
     }
 
-    fn run_once(mut self, operation: Operation) {
+    fn run_once(mut self, operation: Operation) -> Option<impl FnOnce() + use<T>> {
         // Before: a release takes the open file, and its number, out of the table.
         let freed = match &operation {
             Operation::Release(release) => self.session.opens.lock().ino(release.open),
@@ -380,19 +391,26 @@ impl<T: Tree> Job<T> {
         let growing = self.dispatch.begin_growing(&self.session, &self.effects());
         let (answer, granted) = match self.attempt_telling(operation) {
             Ok(answered) => answered,
-            Err(kept_back) => return self.look_again(kept_back),
+            Err(kept_back) => {
+                self.look_again(kept_back);
+                return None;
+            }
         };
         // Before the answer: what comes after it finds the change done, and the open that was intended made.
         drop((self.change.take(), self.intent.take()));
         self.dispatch.end_keeping_back(&self.session, &self.operation);
-        let dispatch = Arc::clone(&self.dispatch);
-        if let Some(ino) = growing.and_then(|growing| growing.grown(&answer)) {
-            let session = self.session.id;
-            let finish = move || self.finish_with(answer, granted, Executed::Yes);
-            return dispatch.coherence.grew(ino, session, finish);
+        let (dispatch, session) = (Arc::clone(&self.dispatch), self.session.id);
+        let grown = growing.and_then(|growing| growing.grown(&answer));
+        let finish = move || self.finish_with(answer, granted, Executed::Yes);
+        match (grown, freed) {
+            (None, None) => return Some(finish),
+            (Some(ino), _) => dispatch.coherence.grew(ino, session, finish),
+            (None, Some(_)) => {
+                eager::at_once(finish);
+                dispatch.released(freed);
+            }
         }
-        eager::at_once(|| self.finish_with(answer, granted, Executed::Yes));
-        dispatch.released(freed);
+        None
     }
 
     /// Looks again when these have been returned.
