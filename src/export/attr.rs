@@ -1,15 +1,15 @@
-//! Attributes: looking at them, changing them, figures of the file system, and the right to access.
+//! Attributes: looking at them, changing them, syncing those of a directory, figures of the file system, and the right to access.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::fs::{
-    AtFlags, Gid, Mode, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, Uid, chmod, chownat,
-    ftruncate, utimensat,
+    AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, Uid, chmod, chownat,
+    fdatasync, fsync, ftruncate, utimensat,
 };
 
 use super::Export;
 use super::impersonate::Impersonation;
-use super::mounts::{proc_path, stat};
+use super::mounts::{proc_path, reopen, stat};
 use super::open_file::{Body, OpenFile};
 use super::programs::Purpose;
 use super::sys;
@@ -46,6 +46,18 @@ impl Export {
         }
         found.look_again()?;
         self.tree.whole_attr(&Node::File(found))
+    }
+
+    /// fsync(2) of a directory. It takes no permission, as sync(2) takes none: its mode may have changed since it was opened.
+    pub(super) fn sync_dir(&self, directory: &FileId, data_only: bool) -> Result<(), Errno> {
+        let found = match self.tree.find(directory) {
+            Ok(Node::File(found)) => found,
+            Ok(Node::Barred(_)) => return Ok(()),
+            Err(Errno::Stale) if self.tree.has_handle(directory) => return Ok(()),
+            Err(errno) => return Err(errno),
+        };
+        let fd = reopen(found.as_fd(), OFlags::RDONLY | OFlags::DIRECTORY)?;
+        Ok(if data_only { fdatasync(fd) } else { fsync(fd) }?)
     }
 
     pub(super) fn stat_fs(&self, file: &FileId) -> Result<StatFs, Errno> {

@@ -146,6 +146,7 @@ impl Export {
                 Outcome::Done(())
             }
             Operation::Sync(op) => Outcome::Done(find(op.open)?.sync(op.data_only)?),
+            Operation::SyncDir(op) => Outcome::Done(self.sync_dir(&op.file, op.data_only)?),
             Operation::ReadDir(op) => {
                 let open = match &op.directory {
                     Directory::Open(open) => find(*open)?,

@@ -33,6 +33,7 @@ pub(super) fn admit(operation: &Operation) -> Result<(), Errno> {
         | Operation::Release(_)
         | Operation::Sync(_)
         | Operation::ReadDir(_)
+        | Operation::SyncDir(_)
         | Operation::StatFsOf(_)
         | Operation::GetXattr(_)
         | Operation::ListXattr(_)

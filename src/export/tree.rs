@@ -214,6 +214,12 @@ impl Tree {
         }
     }
 
+    /// Whether it is the file system that would say ESTALE of an id, and so that its file was removed.
+    pub(super) fn has_handle(&self, id: &FileId) -> bool {
+        let Ok(FileRef::Handle(key, _)) = self.seal.unseal(id) else { return false };
+        self.mounts.find(key).is_ok_and(|mount| mount.handles().is_some())
+    }
+
     /// A file that may have no name any more: what is open, or is about to be.
     fn without_name(&self, id: &FileId) -> Option<OwnedFd> {
         let awaited = || self.awaited.find(id).or_else(|| self.anchored.find(id));

@@ -384,6 +384,14 @@ operations! {
         data_only: bool,
     } -> Done(());
 
+    /// The names of a directory reach the disk; it is opened for this alone. Class: none. May be repeated.
+    SyncDir {
+        /// The directory.
+        file: FileId,
+        /// fdatasync(2).
+        data_only: bool,
+    } -> Done(());
+
     /// Lists a directory from a cookie on. Class: read. May be repeated.
     ReadDir {
         /// What is listed.
@@ -548,6 +556,7 @@ impl Operation {
             | Self::Flush(_)
             | Self::Release(_)
             | Self::Sync(_)
+            | Self::SyncDir(_)
             | Self::ReadDir(_)
             | Self::StatFsOf(_)
             | Self::CheckAccess(_)

@@ -144,6 +144,8 @@ pub mod features {
     pub const DEFERS: u64 = 1 << 14;
     /// The server lists directories that the client has not opened.
     pub const LISTS: u64 = 1 << 15;
+    /// The server syncs directories that the client has not opened.
+    pub const SYNCS: u64 = 1 << 16;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -156,7 +158,8 @@ pub mod features {
         | BRIEF
         | WRITE_BEHIND
         | SETS
-        | LISTS;
+        | LISTS
+        | SYNCS;
 }
 
 // === impl Versions ===

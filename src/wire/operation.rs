@@ -153,6 +153,9 @@ impl From<Operation> for Body {
                 };
                 Self::ReadDir(v1::ReadDir { open, cookie, limit, attributes, file })
             }
+            Operation::SyncDir(o) => {
+                Self::SyncDir(v1::SyncDir { file: raw_file(&o.file), data_only: o.data_only })
+            }
             Operation::StatFsOf(o) => Self::StatFsOf(v1::StatFsOf { file: raw_file(&o.file) }),
             Operation::CheckAccess(o) => {
                 Self::CheckAccess(v1::CheckAccess { file: raw_file(&o.file), mode: o.mode.bits() })
@@ -299,6 +302,10 @@ impl TryFrom<Body> for Operation {
             }
             .into(),
             Body::Create(o) => decode_create(o)?.into(),
+            Body::SyncDir(o) => {
+                let file = field::file("sync_dir.file", &o.file)?;
+                op::SyncDir { file, data_only: o.data_only }.into()
+            }
             Body::StatFsOf(o) => {
                 op::StatFsOf { file: field::file("stat_fs_of.file", &o.file)? }.into()
             }

@@ -13,6 +13,7 @@ cases! {
         a_working_directory_moves_with_its_ancestor,
         a_removed_working_directory_takes_no_files,
         a_removed_working_directory_is_empty,
+        an_open_directory_is_synced_whatever_has_become_of_it,
         a_directory_is_not_empty_once_the_other_filled_it,
         a_directory_is_empty_once_the_other_cleared_it,
         a_directory_replaced_by_rename_is_the_new_one,
@@ -72,6 +73,20 @@ fn a_removed_working_directory_takes_no_files(two: &Two<'_>) {
     two.b.sees(Ok(()), |b| b.access("d"));
     assert_eq!(two.b.open("./f", O_CREAT), Err(Errno::NOENT), "it is another directory");
     two.b.put("d/f", b"").unwrap();
+}
+
+fn an_open_directory_is_synced_whatever_has_become_of_it(two: &Two<'_>) {
+    two.maker().mkdir("d").unwrap();
+    two.b.list("d").unwrap();
+    let [early, late] = ["d"; 2].map(|name| two.b.open(name, O_RDONLY).unwrap());
+    two.a.chmod("d", 0).unwrap();
+    assert_eq!(two.b.fsync(early), Ok(()));
+    two.a.rmdir("d").unwrap();
+    assert_eq!([early, late].map(|fd| two.b.fsync(fd)), [Ok(()); 2]);
+    two.b.mkdir("own").unwrap();
+    let own = two.b.open("own", O_RDONLY).unwrap();
+    two.b.rmdir("own").unwrap();
+    assert_eq!(two.b.fsync(own), Ok(()));
 }
 
 fn a_removed_working_directory_is_empty(two: &Two<'_>) {

@@ -470,7 +470,7 @@ fn who_is_alone_with_a_database_sends_what_he_writes_and_nothing_else(two: &Two<
     let pause = "base.execute('INSERT INTO rows VALUES(1)'); __import__('time').sleep(1.6)";
     assert_eq!(sent("wal", pause), count(&[("Write", 1)]));
     // The journal is written, named on the disk, written again and removed; then the database is.
-    let journal = [("Create", 1), ("Open", 1), ("Sync", 1), ("Unlink", 1), ("Write", 3)];
+    let journal = [("Create", 1), ("SyncDir", 1), ("Unlink", 1), ("Write", 3)];
     // Also when somebody else has looked at it meanwhile.
     let look = "subprocess.run(['sqlite3', 'delete', 'SELECT * FROM rows'], check=True)";
     assert_eq!(sent("delete", look), count(&journal));

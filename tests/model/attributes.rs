@@ -1,8 +1,8 @@
 //! Times, sizes, and files that live on without a name.
 
-use mfs::types::op::{GetAttr, GetXattr, ReadLink, SetAttributes, SetXattr, StatFsOf};
+use mfs::types::op::{GetAttr, GetXattr, ReadLink, SetAttributes, SetXattr, StatFsOf, SyncDir};
 use mfs::types::{
-    Access, Caller, Errno, OpenFlags, SetAttr, SetTime, SetXattrMode, Timestamp, XattrName,
+    Access, Caller, Errno, FileId, OpenFlags, SetAttr, SetTime, SetXattrMode, Timestamp, XattrName,
 };
 
 use crate::lab::{Lab, needs_root, open_id, user};
@@ -38,6 +38,21 @@ fn times_are_set_to_the_nanosecond_omitted_and_set_to_now() {
         |atime, mtime| lab.set(&user(1001), &file, SetAttr { atime, mtime, ..SetAttr::default() });
     assert!(set(Some(SetTime::Now), Some(SetTime::Now)).is_ok());
     assert_eq!(set(at(1, 0), at(1, 0)), Err(Errno::Perm));
+}
+
+#[test]
+fn a_directory_is_synced_without_permission_and_nothing_else_is() {
+    needs_root();
+    let lab = Lab::new();
+    let sync = |file| lab.call(&user(1001), SyncDir { file, data_only: false });
+    std::fs::create_dir(lab.path("d")).unwrap();
+    std::fs::write(lab.path("f"), b"x").unwrap();
+    let [directory, file] = ["d", "f"].map(|name| lab.walk(name).unwrap().file);
+    lab.set(&Caller::root(), &directory, SetAttr { mode: Some(0), ..SetAttr::default() }).unwrap();
+    assert_eq!(sync(directory), Ok(()));
+    assert_eq!(sync(file), Err(Errno::NotDir));
+    let unknown = FileId::from_bytes("unknown".into()).unwrap();
+    assert_eq!(sync(unknown), Err(Errno::Stale), "it may be there, and is not synced");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use mfs::types::op::{
     GetAttr, GetLock, GetXattr, HeldLock, Link, ListXattr, Listing, LockFamily, LockHolder,
     LockKind, LockRange, Lookup, MakeDir, MakeNode, MakeSymlink, Open, Opened, Operation, Outcome,
     Piece, Read, ReadData, ReadDir, ReadLink, Release, RemoveDir, RemoveXattr, Rename, Seek,
-    SetAttributes, SetLock, SetXattr, StatFsOf, Sync, Taking, Unlink, Write, Written,
+    SetAttributes, SetLock, SetXattr, StatFsOf, Sync, SyncDir, Taking, Unlink, Write, Written,
 };
 use mfs::types::{
     Access, AccessMode, Attr, Caller, Capabilities, DataVersion, Epoch, Errno, ExportId,
@@ -251,7 +251,8 @@ pub(crate) fn caller() -> impl Strategy<Value = Caller> {
 // === operations ===
 
 pub(crate) fn operation() -> impl Strategy<Value = Operation> {
-    prop_oneof![namespace(), attributes(), on_open(), locks()]
+    // Boxed: what proptest makes of all of them together is too large for a thread's stack.
+    prop_oneof![namespace().boxed(), attributes().boxed(), on_open().boxed(), locks().boxed()]
 }
 
 fn namespace() -> impl Strategy<Value = Operation> {
@@ -307,6 +308,7 @@ fn attributes() -> impl Strategy<Value = Operation> {
         }
         .into()),
         file().prop_map(|file| ReadLink { file }.into()),
+        (file(), any::<bool>()).prop_map(|(file, data_only)| SyncDir { file, data_only }.into()),
         file().prop_map(|file| StatFsOf { file }.into()),
         (file(), access_mode()).prop_map(|(file, mode)| CheckAccess { file, mode }.into()),
         (file(), xattr()).prop_map(|(file, name)| GetXattr { file, name }.into()),

@@ -411,34 +411,6 @@ impl MountedFs {
         }
     }
 
-    /// What was written reaches the disk.
-    pub async fn fsync(
-        self: &Arc<Self>,
-        asker: Asker,
-        fh: Fh,
-        data_only: bool,
-    ) -> Result<(), Errno> {
-        let handle = self.handle(asker, fh).await?;
-        // A synthetic directory has nothing to write.
-        let Some(open) = handle.as_open() else { return Ok(()) };
-        let number = open.bring_home(asker).await?;
-        self.settle_later(asker, (open.node, open.home)).await?;
-        if !self.write_kept_for(asker, (open.node, open.home), Some(data_only)).await? {
-            self.settle_backlog(asker, open).await?;
-            let sync = op::Sync { open: number, data_only };
-            if let Err(errno) = open.backing.call(&open.origin(asker), sync).await {
-                if !is_away(errno) {
-                    self.tell_others(fh, &handle, errno);
-                }
-                return Err(errno);
-            }
-        }
-        if let Some(home) = open.home_open() {
-            home.used().has_synced();
-        }
-        self.conflicts.tell(fh, (open.node, open.home))
-    }
-
     /// Allocates or frees space.
     pub async fn fallocate(
         self: &Arc<Self>,

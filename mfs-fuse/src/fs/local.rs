@@ -489,6 +489,7 @@ const fn concerns_others(operation: &Operation) -> bool {
         | Operation::Release(_)
         | Operation::Sync(_)
         | Operation::ReadDir(_)
+        | Operation::SyncDir(_)
         | Operation::StatFsOf(_)
         | Operation::CheckAccess(_)
         | Operation::GetXattr(_)

@@ -58,6 +58,7 @@ pub mod selection;
 mod server_locks;
 mod statuses;
 mod stretches;
+mod syncing;
 mod told;
 pub mod traffic;
 pub mod turns;

@@ -221,6 +221,7 @@ impl<'a> Effects<'a> {
             Operation::Flush(_)
             | Operation::Release(_)
             | Operation::Sync(_)
+            | Operation::SyncDir(_)
             | Operation::StatFsOf(_)
             | Operation::CheckAccess(_)
             | Operation::GetLock(_)

@@ -73,6 +73,7 @@ pub(crate) fn opens_of(operation: &Operation) -> impl Iterator<Item = OpenId> + 
         | Operation::Rename(_)
         | Operation::Open(_)
         | Operation::Create(_)
+        | Operation::SyncDir(_)
         | Operation::StatFsOf(_)
         | Operation::CheckAccess(_)
         | Operation::GetXattr(_)

@@ -241,6 +241,7 @@ impl Server {
             | Operation::RemoveXattr(_)
             | Operation::Fallocate(_)
             | Operation::Sync(_)
+            | Operation::SyncDir(_)
             | Operation::Flush(_) => Outcome::Done(()),
             Operation::GetAttr(_) | Operation::SetAttributes(_) => Outcome::Attr(entry("x").attr),
             Operation::ReadLink(_) => Outcome::Target(Bytes::from_static(b"target")),

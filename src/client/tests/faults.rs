@@ -79,6 +79,7 @@ fn every_operation() -> Vec<Operation> {
         Flush { open, owner: None }.into(),
         Release { open }.into(),
         Sync { open, data_only: false }.into(),
+        SyncDir { file: parent.clone(), data_only: false }.into(),
         ReadDir { directory: Directory::Open(open), cookie: 0, limit: 1, attributes: false }.into(),
         StatFsOf { file: parent.clone() }.into(),
         CheckAccess { file: parent.clone(), mode: AccessMode::READ }.into(),

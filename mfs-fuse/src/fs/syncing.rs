@@ -1,0 +1,59 @@
+//! fsync(2) of files and directories.
+//!
+//! Who wants a new name to last opens its directory, syncs it and closes it, as databases and mail servers do for each
+//! transaction. That takes one message: the home need not know of the open.
+
+use std::sync::Arc;
+
+use mfs::types::{Errno, FileId, op};
+use mfs::wire::features;
+
+use super::MountedFs;
+use super::backing::Backing;
+use super::handle_map::{Fh, OpenFile, Opener};
+use super::process::Asker;
+use super::write_back::is_away;
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// What was written reaches the disk.
+    pub async fn fsync(
+        self: &Arc<Self>,
+        asker: Asker,
+        fh: Fh,
+        data_only: bool,
+    ) -> Result<(), Errno> {
+        let handle = self.handle(asker, fh).await?;
+        // A synthetic directory has nothing to write.
+        let Some(open) = handle.as_open() else { return Ok(()) };
+        self.settle_later(asker, (open.node, open.home)).await?;
+        if let Some(file) = self.unopened_directory(open) {
+            open.backing.call(&open.origin(asker), op::SyncDir { file, data_only }).await?;
+            return self.conflicts.tell(fh, (open.node, open.home));
+        }
+        let number = open.bring_home(asker).await?;
+        if !self.write_kept_for(asker, (open.node, open.home), Some(data_only)).await? {
+            self.settle_backlog(asker, open).await?;
+            let sync = op::Sync { open: number, data_only };
+            if let Err(errno) = open.backing.call(&open.origin(asker), sync).await {
+                if !is_away(errno) {
+                    self.tell_others(fh, &handle, errno);
+                }
+                return Err(errno);
+            }
+        }
+        if let Some(home) = open.home_open() {
+            home.used().has_synced();
+        }
+        self.conflicts.tell(fh, (open.node, open.home))
+    }
+
+    /// The id of a directory that its home does not know to be open, and need not.
+    fn unopened_directory(&self, open: &OpenFile) -> Option<FileId> {
+        let Opener::Here(here) = &open.opener else { return None };
+        let is_possible = matches!(open.backing, Backing::Local(_))
+            || self.cache.node(open.node).has(features::SYNCS);
+        (is_possible && here.is_directory() && !open.is_at_home()).then(|| here.file.clone())
+    }
+}
