@@ -50,8 +50,12 @@ fn a_job_on_a_terminal_has_one_of_its_own_of_the_same_size() {
         "anna\\n",
     );
     assert_eq!(typed, "name?\nanna\nhello anna\nstatus 0");
-    let interrupted =
-        play("mfs run -n n2 -- sh -c \"echo ready; sleep 1000; echo after\"", "ready", "\\x03");
+    // The child says it: a key that meets dash just before it forks reaches no child, and dash waits for that.
+    let interrupted = play(
+        "mfs run -n n2 -- sh -c \"(echo ready; exec sleep 1000); echo after\"",
+        "ready",
+        "\\x03",
+    );
     assert_eq!(interrupted, "ready\n^C\nstatus -2");
     let shell = play("mfs run -n n2 -- sh -i", "#", "exit 3\\n");
     assert!(shell.ends_with("status 3"), "{shell}");
