@@ -149,9 +149,10 @@ def execute(place):
 
 
 def dbench(place):
+    seconds = 2 if place.quick else 4
     with place.measured("dbench") as sample:
-        said = run(["dbench", "-D", place.work, "-t", "2" if place.quick else "4", "4"], 60)
-        sample["done"], sample["seconds"] = float(re.search(r"Throughput ([\d.]+) MB/sec", said)[1]), 1
+        said = run(["dbench", "-D", place.work, "-t", str(seconds), "4"], 60)
+        sample["done"], sample["seconds"] = float(re.search(r"Throughput ([\d.]+) MB/sec", said)[1]) * seconds, seconds
 
 
 GROUPS = {"io": io, "rand": rand, "meta": meta, "tree": tree, "git": git, "sqlite": sqlite, "build": build, "exec": execute, "dbench": dbench}
