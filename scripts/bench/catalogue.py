@@ -81,5 +81,11 @@ GOALS = {
     "dfsa": {"io": 1.1, "rand": 1.2, "meta": 2.5, "tree": 2.5, "git": 2, "sqlite": 1.3, "build": 1.05, "exec": 1.2, None: 1.8},
 }
 
+# Workloads whose every megabyte crosses the wire in sequence, and the share of the bare wire's speed that they are to reach.
+STREAMS, STREAM_GOAL = ["write", "read-cold", "read-fresh"], 0.75
+
+# How many times its bound a workload may take.
+BOUND_GOAL = 1.5
+
 # Microseconds for one operation of a remote mount at most.
 OPERATION_GOALS = {"stat-fresh": 40, "random-fresh": 80, "open-fresh": 110, "create": 150}

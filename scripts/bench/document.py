@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 from statistics import median
 
-from catalogue import GOALS, OPERATION_GOALS, WORKLOADS
+from catalogue import BOUND_GOAL, GOALS, OPERATION_GOALS, STREAM_GOAL, STREAMS, WORKLOADS
 from ratios import REFERENCE, Figures
 
 # Of these a fsync reaches no disk, so that what they take for one says nothing.
@@ -106,7 +106,10 @@ def ahead(figures):
     for key in figures.keys:
         own = figures.slower("remote", key)
         others = {label: figures.slower(label, key) for label in peers if not (label in SYNCS_NOTHING and key in SYNCED)}
-        faster = [f"{label} {factor(other)}" for label, other in others.items() if own and other and other < own]
+        def mark(label):
+            is_repeated = min(len(figures.of(one, key)) for one in [label, "remote"]) > 1
+            return "**" if is_repeated and figures.seconds(label, key, max) < figures.seconds("remote", key, min) else ""
+        faster = [f"{mark(label)}{label} {factor(other)}{mark(label)}" for label, other in others.items() if own and other and other < own]
         if faster:
             yield f"* {WORKLOADS[key].title}: {factor(own)}; {', '.join(faster)}"
 
@@ -128,12 +131,38 @@ def machine():
     return f"{os.cpu_count()} processors, {memory:.0f} GB of memory, Linux {platform.release().split('-')[0]}"
 
 
-def bounds_lines(found):
-    bounds = found["bounds"]
+def stream_table(figures):
+    def cells(label, wire, key):
+        seconds = figures.seconds(label, key)
+        share = seconds and 1 / seconds / figures.prices[wire]
+        return [f"{share:.0%}", "yes" if share >= STREAM_GOAL else "no"] if share else ["-", "-"]
+    rows = [[WORKLOADS[key].title, *cells("remote", "tls", key), *cells("remote-plain", "tcp", key)] for key in STREAMS]
+    return table(["stream", "remote, of TLS", f"{STREAM_GOAL:.0%} reached", "remote-plain, of TCP", f"{STREAM_GOAL:.0%} reached"], rows)
+
+
+def bound_table(figures):
+    """Workloads whose messages and requests alone take longer than the local file system does."""
+    def cells(label, key):
+        bound, native = figures.bound(label, key), figures.seconds(REFERENCE, WORKLOADS[key].reference)
+        if not native or bound <= native:
+            return ["-"] * 3
+        times = figures.seconds(label, key) / bound
+        return [factor(bound / native), factor(times), "yes" if times <= BOUND_GOAL else "no"]
+    own = ["remote", "dfsa"]
+    # Megabytes are bounded by the wire.
+    rows = [[WORKLOADS[key].title, *(cell for label in own for cell in cells(label, key))] for key in figures.keys if WORKLOADS[key].unit != "MB/s"]
+    head = [title for label in own for title in [f"{label}: bound, times native", "times the bound", f"within {BOUND_GOAL:g}"]]
+    return table(["workload", *head], [row for row in rows if set(row[1:]) != {"-"}])
+
+
+def bounds_lines(figures):
+    bounds = figures.prices
     if not bounds:
         return []
     return ["## What the machine takes for it", "", f"Between the same two nodes: a round trip of one byte over TCP {bounds['round trip']:.0f} µs, a request of the kernel to a FUSE process "
-        f"that answers at once {bounds['crossing']:.0f} µs; one stream carries {bounds['tcp']:,.0f} MB/s over TCP and {bounds['tls']:,.0f} MB/s with TLS.", ""]
+        f"that answers at once {bounds['crossing']:.0f} µs; one stream carries {bounds['tcp']:,.0f} MB/s over TCP and {bounds['tls']:,.0f} MB/s with TLS.", "", *stream_table(figures),
+        "The bound of a workload is its messages and requests (see Messages) at those prices, one after the other: it leaves out the work on the files, and where they overlap it is too high. "
+        "These are the workloads in which it is more than the local file system takes:", "", *bound_table(figures)]
 
 
 def write(found):
@@ -151,8 +180,8 @@ def write(found):
         *(f"* **{label}**: {title}" for label, title in found["columns"].items()), "",
         *(["Not measured:", "", *missing, ""] if missing else []),
         "## Goals", "", *goal_table(figures), *operation_table(figures),
-        "Rows in which another network file system is faster than a remote mount:", "", *behind, "",
-        *bounds_lines(found),
+        "Rows in which another network file system is faster than a remote mount; in bold if even the slowest of its runs is faster than the mount's best:", "", *behind, "",
+        *bounds_lines(figures),
         "## Times slower than the local file system, median", "", *ratio_table(figures, median),
         *([] if once else ["## The same, best run against best run", "", "What else runs on the machine matters less here.", "", *ratio_table(figures, min)]),
         *cooled(found, figures.keys),

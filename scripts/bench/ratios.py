@@ -10,6 +10,7 @@ class Figures:
     """The samples of one run of the harness, by column and workload."""
 
     def __init__(self, found):
+        self.prices = found["bounds"]
         self.samples = {label: {} for label in found["columns"]}
         for label, samples in found["samples"].items():
             for sample in samples:
@@ -17,7 +18,7 @@ class Figures:
         self.keys = [key for key in WORKLOADS if any(key in own for own in self.samples.values())]
 
     def of(self, label, key):
-        return self.samples[label].get(key, [])
+        return self.samples.get(label, {}).get(key, [])
 
     def seconds(self, label, key, by=statistics.median):
         """For one operation (or megabyte, or all of it where there is but one), median or best."""
@@ -44,6 +45,12 @@ class Figures:
         """Messages to nodes for one operation by their kind, and under "kernel" what the kernel asked of the mount; in the run with fewest."""
         sent = [{kind: count / sample["done"] for kind, count in sample["messages"].items() if count} for sample in self.of(label, key) if sample["done"] and sample["messages"]]
         return min(sent, key=lambda counts: sum(counts.values())) if sent else None
+
+    def bound(self, label, key):
+        """Seconds that the messages and requests of one operation take one after the other, if each is answered at once."""
+        sent = self.messages(label, key) or {}
+        asked = sent.pop("kernel", 0)
+        return (sum(sent.values()) * self.prices["round trip"] + asked * self.prices["crossing"]) / 1e6
 
     def runs(self):
         """On how many a figure rests."""
