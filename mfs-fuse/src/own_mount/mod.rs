@@ -160,3 +160,19 @@ fn length(file: &OwnedFd, sync: AtFlags) -> io::Result<u64> {
     let stat = rustix::fs::statx(file, c"", AtFlags::EMPTY_PATH | sync, StatxFlags::SIZE)?;
     Ok(stat.stx_size)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_apart_holds_nothing_open_and_closes_nothing_for_others() {
+        let file = std::fs::File::open("/dev/null").unwrap();
+        let look =
+            || std::fs::read_link(format!("/proc/thread-self/fd/{}", file.as_raw_fd())).map(drop);
+        assert_eq!(apart(&mut drop, look).unwrap_err().kind(), io::ErrorKind::NotFound);
+        look().unwrap();
+    }
+}
