@@ -1,6 +1,8 @@
 //! Files that have no kernel handle are pinned by an O_PATH descriptor while peers may know them.
 //!
-//! Bounded: the file that was not asked for longest is forgotten first, and is stale from then on.
+//! Bounded: the file that was not asked for longest is forgotten first, and is stale from then on. A path finds it again,
+//! but a working directory does not. So directories that were used by their ids have half of the table for themselves,
+//! and the use of one counts for those above it, to which a walk comes back.
 //!
 //! Lock order: `Pinned::table` is a leaf.
 
@@ -27,8 +29,10 @@ struct Table {
     by_index: HashMap<u64, Pin>,
     /// The mount belongs to it: one file may be reached through one that is read-only and one that is not.
     by_inode: HashMap<(MountKey, InodeKey), u64>,
-    /// Last use to index, the oldest first.
-    by_use: BTreeMap<u64, u64>,
+    /// Last use to index, the oldest first, of directories that were used by their ids.
+    entered: BTreeMap<u64, u64>,
+    /// The same of all other files.
+    others: BTreeMap<u64, u64>,
     last_index: u64,
     last_use: u64,
 }
@@ -42,6 +46,8 @@ struct Pin {
     mount: Arc<Mount>,
     inode: (MountKey, InodeKey),
     used: u64,
+    /// The index of the directory that this one was in when it was last entered.
+    parent: Option<u64>,
     _slot: FdSlot,
 }
 
@@ -77,7 +83,8 @@ impl Pinned {
                     }
                 };
                 let fd = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
-                table.insert(Pin { fd, mount: Arc::clone(mount), inode, used: 0, _slot: slot })
+                let mount = Arc::clone(mount);
+                table.insert(Pin { fd, mount, inode, used: 0, parent: None, _slot: slot })
             }
         };
         table.touch(index);
@@ -98,6 +105,11 @@ impl Pinned {
         Ok((rustix::io::fcntl_dupfd_cloexec(&pin.fd, 0)?, Arc::clone(&pin.mount)))
     }
 
+    /// A directory is used by its id. `parent` is the one that it is in, unless it is the root of its mount.
+    pub(super) fn enter(&self, index: u64, parent: Option<InodeKey>) {
+        self.table.lock().enter(index, parent);
+    }
+
     /// Lets a file go that has no name any more: the pin alone would keep its space.
     pub(super) fn forget(&self, index: u64) {
         self.table.lock().forget(index);
@@ -116,15 +128,34 @@ impl Table {
 
     fn touch(&mut self, index: u64) {
         if let Some(pin) = self.by_index.get_mut(&index) {
-            self.by_use.remove(&pin.used);
+            let is_entered = self.entered.contains_key(&pin.used);
+            let queue = if is_entered { &mut self.entered } else { &mut self.others };
+            queue.remove(&pin.used);
             self.last_use += 1;
             pin.used = self.last_use;
-            self.by_use.insert(self.last_use, index);
+            queue.insert(self.last_use, index);
+        }
+    }
+
+    fn enter(&mut self, index: u64, parent: Option<InodeKey>) {
+        let Some(pin) = self.by_index.get_mut(&index) else { return };
+        pin.parent = parent.and_then(|parent| self.by_inode.get(&(pin.mount.key, parent)).copied());
+        self.others.remove(&pin.used);
+        self.entered.insert(pin.used, index);
+        // Each once: after renames, directories may seem to lie in each other.
+        let (before, mut above) = (self.last_use, pin.parent);
+        while let Some(index) = above
+            && let Some(pin) = self.by_index.get(&index).filter(|pin| pin.used <= before)
+        {
+            above = pin.parent;
+            self.touch(index);
         }
     }
 
     fn forget_oldest(&mut self) -> bool {
-        let Some(index) = self.by_use.first_key_value().map(|(_, index)| *index) else {
+        let longer =
+            if self.entered.len() > self.others.len() { &self.entered } else { &self.others };
+        let Some(index) = longer.first_key_value().map(|(_, index)| *index) else {
             return false;
         };
         self.forget(index);
@@ -134,7 +165,8 @@ impl Table {
     fn forget(&mut self, index: u64) {
         if let Some(pin) = self.by_index.remove(&index) {
             self.by_inode.remove(&pin.inode);
-            self.by_use.remove(&pin.used);
+            self.entered.remove(&pin.used);
+            self.others.remove(&pin.used);
         }
     }
 }

@@ -10,7 +10,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, Statx};
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, ResolveFlags, Statx, StatxAttributes, StatxFlags,
+};
 
 use super::abilities::Abilities;
 use super::awaited::Awaited;
@@ -169,11 +171,7 @@ impl Tree {
                 (Arc::new(fd), Arc::clone(self.mounts.root()), None)
             }
             FileRef::Pinned { life, index } => {
-                let (fd, mount) = self.pinned.find(life, index)?;
-                if stat(fd.as_fd())?.stx_nlink == 0 && self.without_name(id).is_none() {
-                    self.pinned.forget(index);
-                    return Err(Errno::Stale);
-                }
+                let (fd, mount) = self.find_pinned(id, life, index)?;
                 (Arc::new(fd), mount, None)
             }
             FileRef::Handle(key, handle) => {
@@ -212,6 +210,28 @@ impl Tree {
             }
             None => self.find(id),
         }
+    }
+
+    fn find_pinned(
+        &self,
+        id: &FileId,
+        life: u64,
+        index: u64,
+    ) -> Result<(OwnedFd, Arc<Mount>), Errno> {
+        let (fd, mount) = self.pinned.find(life, index)?;
+        let own = stat(fd.as_fd())?;
+        if own.stx_nlink == 0 && self.without_name(id).is_none() {
+            self.pinned.forget(index);
+            return Err(Errno::Stale);
+        }
+        if FileType::from_raw_mode(own.stx_mode.into()).is_dir() {
+            // Above a mount lies another file system, which might not answer.
+            let is_within = !own.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
+            let flags = AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT;
+            let parent = is_within.then(|| rustix::fs::statx(&fd, c"..", flags, StatxFlags::INO));
+            self.pinned.enter(index, parent.and_then(Result::ok).as_ref().map(inode_key));
+        }
+        Ok((fd, mount))
     }
 
     /// Whether it is the file system that would say ESTALE of an id, and so that its file was removed.

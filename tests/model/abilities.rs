@@ -1,7 +1,7 @@
 //! Everything works where the kernel offers less.
 
 use mfs::export::{Abilities, ExportSettings, OpenMap};
-use mfs::types::{Access, Caller, Errno, OpenFlags};
+use mfs::types::{Access, Caller, Errno, FileId, OpenFlags};
 
 use crate::lab::{Lab, needs_root, open_export};
 
@@ -76,4 +76,48 @@ fn a_pinned_file_is_stale_after_a_restart_and_after_too_many_others() {
     assert_eq!(restarted.walk("f399").unwrap().attr.ino, last.attr.ino, "the number stays");
     let open = lab.open(&Caller::root(), &last.file, 1, Access::Read, OpenFlags::empty());
     assert!(open.is_ok());
+}
+
+#[test]
+fn a_pinned_directory_that_was_used_outlasts_any_number_of_files_and_a_walk_below_it() {
+    needs_root();
+    let lab = Lab::with(LESS[0], |settings| settings);
+    std::fs::create_dir(lab.path("idle")).unwrap();
+    for i in 0..400 {
+        std::fs::write(lab.path(&format!("f{i}")), b"x").unwrap();
+        std::fs::create_dir_all(lab.path(&format!("top/middle/low/d{i}"))).unwrap();
+    }
+    let idle = enter(&lab, "idle");
+    for i in 0..400 {
+        enter(&lab, &format!("f{i}"));
+    }
+    assert!(lab.attr(&idle).is_ok(), "files take the place of files");
+
+    let [top, low] = ["top", "top/middle/low"].map(|path| enter(&lab, path));
+    for i in 0..400 {
+        let below = lab.lookup(&low, &format!("d{i}")).unwrap();
+        lab.attr(&below.file).unwrap();
+    }
+    assert!(lab.attr(&top).is_ok(), "a walk comes back to it");
+    assert_eq!(lab.attr(&idle), Err(Errno::Stale), "directories are bounded too");
+    let files = ["f0", "f1"].map(|name| lab.walk(name).unwrap().file);
+    assert!(files.iter().all(|file| lab.attr(file).is_ok()), "and leave room for files");
+}
+
+#[test]
+fn pinned_directories_are_found_after_they_have_changed_places() {
+    needs_root();
+    let lab = Lab::with(LESS[0], |settings| settings);
+    std::fs::create_dir_all(lab.path("a/b")).unwrap();
+    let both = ["a", "a/b"].map(|path| enter(&lab, path));
+    std::fs::rename(lab.path("a/b"), lab.path("b")).unwrap();
+    std::fs::rename(lab.path("a"), lab.path("b/a")).unwrap();
+    assert!(both.iter().all(|directory| lab.attr(directory).is_ok()));
+}
+
+/// Uses a file by its id, as chdir(2) does.
+fn enter(lab: &Lab, path: &str) -> FileId {
+    let file = lab.walk(path).unwrap().file;
+    lab.attr(&file).unwrap();
+    file
 }
