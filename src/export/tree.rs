@@ -10,9 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, ResolveFlags, Statx, StatxAttributes, StatxFlags,
-};
+use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Statx, StatxAttributes, StatxFlags};
 
 use super::abilities::Abilities;
 use super::awaited::Awaited;
@@ -224,7 +222,7 @@ impl Tree {
             self.pinned.forget(index);
             return Err(Errno::Stale);
         }
-        if FileType::from_raw_mode(own.stx_mode.into()).is_dir() {
+        if FileKind::from_mode(u32::from(own.stx_mode)) == Some(FileKind::Directory) {
             // Above a mount lies another file system, which might not answer.
             let is_within = !own.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
             let flags = AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT;
