@@ -147,7 +147,9 @@ impl Port {
             });
         }
         match self.fs.attr_at_once(asker, ino) {
-            Some(known) if open.is_none() => Self::answer_known("getattr", reply, Ok(known)),
+            Some(known) if open.is_none() && !self.fs.has_grown(asker, &known.0) => {
+                Self::answer_known("getattr", reply, Ok(known));
+            }
             Some(known) => {
                 self.answer(
                     "getattr",

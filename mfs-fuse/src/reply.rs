@@ -95,6 +95,7 @@ replies! {
 
 impl Reply<(Attr, Duration)> for AttrReply<fuser::ReplyAttr> {
     fn succeed(self, (attr, time): (Attr, Duration)) {
+        self.inodes.may_end_at(attr.ino, attr.size);
         let attr = Attr { ino: self.inodes.shown(attr.ino), ..attr };
         self.reply.attr(&time, &file_attr(&attr));
     }

@@ -163,10 +163,11 @@ impl PageCache for KernelPages {
         }
     }
 
-    fn see_length(&self, ino: InodeNo) {
-        if let Err(error) = self.own.look(ino) {
+    fn see_length(&self, ino: InodeNo) -> Option<u64> {
+        let failed = |error: &io::Error| {
             tracing::debug!(%ino, %error, "the kernel did not look how long a file is");
-        }
+        };
+        self.own.look(ino).inspect_err(failed).ok()
     }
 
     fn read_ahead(&self, ino: InodeNo, ranges: &[Range<u64>], opens: &mut (dyn FnMut(u32) + Send)) {

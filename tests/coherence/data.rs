@@ -6,7 +6,7 @@ use libc::{O_DIRECT, O_RDONLY, O_RDWR, O_WRONLY};
 use mfs_tests::eventually;
 
 use super::actor::Actor;
-use super::stage::{Two, cases};
+use super::stage::{Two, at_once, cases};
 
 cases! {
     EVERYWHERE:
@@ -29,7 +29,8 @@ cases! {
         both_see_their_own_writes_and_the_others,
         threads_of_a_program_read_what_each_of_them_has_written;
     THROUGH_MFSD:
-        what_others_appended_is_copied_and_mapped_a_moment_later;
+        what_others_appended_is_copied_and_mapped_a_moment_later,
+        the_length_that_fstat_has_told_is_copied_though_others_look_meanwhile;
 }
 
 const PAGE: usize = 4096;
@@ -275,6 +276,36 @@ fn what_others_appended_is_copied_and_mapped_a_moment_later(two: &Two<'_>) {
         assert_eq!(two.b.load(map, 1, end + PAGE - 1), b"n");
         two.b.unmap(map).unwrap();
     }
+}
+
+/// Of two answers that are under way at once the kernel takes the first, which may be the older one.
+fn the_length_that_fstat_has_told_is_copied_though_others_look_meanwhile(two: &Two<'_>) {
+    const TIMES: usize = 50;
+    two.given("f", b"o");
+    two.given("to", b"");
+    let log = two.a.open("f", O_WRONLY).unwrap();
+    let (from, to) = (two.b.open("f", O_RDONLY).unwrap(), two.b.open("to", O_WRONLY).unwrap());
+    let other = two.beside_b();
+    let looked_at = other.open("f", O_RDONLY).unwrap();
+    let copy_last = |_: &usize| {
+        let end = usize::try_from(two.b.fstat(from).unwrap().size).unwrap();
+        two.b.copy_range((from, end - 1), (to, 0), 1) == Ok(1)
+    };
+    std::thread::scope(|threads| {
+        let copies = threads.spawn(|| (0..TIMES).filter(copy_last).count());
+        let until_then = |step: &dyn Fn()| {
+            while !copies.is_finished() {
+                step();
+            }
+        };
+        at_once(
+            &two.a,
+            |a| until_then(&|| _ = a.write(log, b"n").unwrap()),
+            &other,
+            |other| until_then(&|| _ = other.fstat(looked_at).unwrap()),
+        );
+        assert_eq!(copies.join().unwrap(), TIMES);
+    });
 }
 
 /// Through one descriptor, of a file that nobody else has open; then the other reads it all.

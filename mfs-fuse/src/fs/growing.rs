@@ -160,7 +160,8 @@ impl MountedFs {
 
     /// [`Self::getattr`] for the kernel, which drops the answer if one to another question has come since it asked, or
     /// it was told to forget what it knew (fs/fuse/inode.c, `fuse_change_attributes`). stat(2) then tells the answer all
-    /// the same; but a seek to the end, or a read beyond it, would go by a length of before. So that is set right first.
+    /// the same; but a seek to the end, a read beyond it, and what is mapped or copied next would go by a length of before. So
+    /// that is set right first.
     pub async fn getattr_anew(
         self: &Arc<Self>,
         request: &Request,
@@ -172,16 +173,22 @@ impl MountedFs {
         }
         let attr = self.getattr(request, ino, fh).await?;
         let (is_open, has_missed) = (self.handles.is_open(ino), self.has_missed(request.asker));
-        if is_open || has_missed {
-            match request.asker.only_looks() {
-                true if has_missed && attr.kind != FileKind::Directory => {
-                    self.has_opened(request.asker);
-                }
-                false if is_open => self.cache.pages.look_at(ino, attr.size).await,
-                true | false => {}
-            }
+        let only_looks = (is_open || has_missed) && request.asker.only_looks();
+        if only_looks && has_missed && attr.kind != FileKind::Directory {
+            self.has_opened(request.asker);
+        }
+        if is_open && (!only_looks || self.has_grown(request.asker, &attr)) {
+            self.settle_length(ino, attr.size).await;
         }
         Ok(attr)
+    }
+
+    /// Whether a program is about to be told of more bytes of a file than the kernel may know. If that is open for reading
+    /// it would map or copy them next.
+    pub fn has_grown(&self, asker: Asker, attr: &Attr) -> bool {
+        self.inodes.may_be_shorter(attr)
+            && self.home_of(attr.ino).is_some_and(|key| self.cache.growing.is_open(key))
+            && !asker.is_own()
     }
 
     /// Attributes in an answer that the kernel believes whatever it was told since it asked (fs/fuse/dir.c: of chmod(2),
@@ -205,14 +212,14 @@ impl MountedFs {
         self.getattr(request, attr.ino, None).await.unwrap_or(attr)
     }
 
-    /// Answers who is about to read what the kernel keeps by what is known, once the kernel knows how long the file is. It
+    /// Answers who is about to read, map or copy by what is known, once the kernel knows how long the file is. It
     /// drops the answer if it is told meanwhile to ask again, and would read as far as it knew before.
     pub async fn taken_in(
         self: &Arc<Self>,
         ino: InodeNo,
         known: (Attr, Duration),
     ) -> (Attr, Duration) {
-        self.cache.pages.look_at(ino, known.0.size).await;
+        self.settle_length(ino, known.0.size).await;
         known
     }
 
@@ -220,7 +227,14 @@ impl MountedFs {
     async fn look_at(self: &Arc<Self>, ino: InodeNo) {
         let nobody = Request { asker: Asker { uid: 0, gid: 0, tid: 0 }, caller: Caller::root() };
         if let Ok(attr) = self.getattr(&nobody, ino, None).await {
-            self.cache.pages.look_at(ino, attr.size).await;
+            self.settle_length(ino, attr.size).await;
+        }
+    }
+
+    /// Has the kernel look how long a file is, unless it knows this length.
+    async fn settle_length(&self, ino: InodeNo, length: u64) {
+        if let Some(taken) = self.cache.pages.look_at(ino, length).await {
+            self.inodes.reaches(ino, taken);
         }
     }
 }

@@ -92,6 +92,7 @@ impl MountedFs {
             let answer = place.backing.call_leased(&origin, call).await.map(attr_of);
             self.may_write_behind(place.node, stamp, &answer);
             own.end_attr(since_boot(), &answer);
+            self.inodes.may_end_at(ino, 0);
             answer.result?.kind
         } else if access.writes() {
             return self.open_to_write(request, ino, place, call).await;
@@ -208,6 +209,9 @@ impl MountedFs {
             self.refresh(open, asker).await;
         }
         let data = result?.data;
+        if pages && data.len() < size as usize {
+            self.inodes.may_end_at(open.ino, offset.saturating_add(data.len() as u64));
+        }
         self.carried(open, asker, data.len());
         Ok(data)
     }
@@ -316,6 +320,7 @@ impl MountedFs {
         own.end(since_boot(), &answer);
         let written = answer.result?;
         self.cache.pages.wrote(key, written.version);
+        self.inodes.reaches(open.ino, offset.saturating_add(written.size.into()));
         self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
         Ok(written.size)
     }

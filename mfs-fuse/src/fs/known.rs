@@ -145,6 +145,9 @@ impl MountedFs {
             && cache.doubts(since_boot(), home, Duration::ZERO).is_empty();
         match may_lend.then(|| cache.lend(since_boot(), home, attr.ino)).flatten() {
             Some((latest, time)) => {
+                if latest.size < attr.size {
+                    self.inodes.may_end_at(attr.ino, latest.size);
+                }
                 let attr = Attr { ino: attr.ino, ..latest };
                 let time = self.believed_for((node, home), &attr, time);
                 (attr, Believed { attr: time, name })

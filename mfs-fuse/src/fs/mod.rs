@@ -262,6 +262,7 @@ impl MountedFs {
         let home = entry.attr.ino;
         let ino = self.inodes.admit(&Subject::File { node, file: entry.file, home }, home);
         self.inodes.saw(ino, &entry.attr);
+        self.inodes.may_end_at(ino, entry.attr.size);
         Attr { ino, ..entry.attr }
     }
 

@@ -206,8 +206,13 @@ impl Asker {
         ];
         match self.system_call().filter(|_| self.tid != 0) {
             Some((call, _)) => LOOKS.contains(&call),
-            None => Path::new(&format!("/proc/self/task/{}", self.tid)).exists(),
+            None => self.is_own(),
         }
+    }
+
+    /// Whether it is a thread of this process.
+    pub fn is_own(self) -> bool {
+        Path::new(&format!("/proc/self/task/{}", self.tid)).exists()
     }
 
     /// Whether others can list the directory in which the thread looks up a name: not if it may change that (fs/namei.c).

@@ -49,19 +49,19 @@ impl OwnMount {
         self.has(CWD, &self.mountpoint)
     }
 
-    /// Has the kernel ask how long the file with this number is.
+    /// Has the kernel ask how long the file with this number is; says what it takes that to be then.
     ///
     /// # Errors
     /// Those of [`Self::open`]. What the mount answers.
-    pub(crate) fn look(&self, ino: InodeNo) -> io::Result<()> {
+    pub(crate) fn look(&self, ino: InodeNo) -> io::Result<u64> {
         let file = self.open(ino)?;
         for _ in 0..MOST_LOOKS {
             let told = length(&file, AtFlags::STATX_FORCE_SYNC)?;
             if length(&file, AtFlags::STATX_DONT_SYNC)? == told {
-                break;
+                return Ok(told);
             }
         }
-        Ok(())
+        length(&file, AtFlags::STATX_DONT_SYNC)
     }
 
     /// How long the kernel takes the file with this number to be.

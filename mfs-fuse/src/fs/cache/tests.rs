@@ -402,7 +402,9 @@ impl PageCache for Kernel {
 
     fn read_ahead(&self, _: InodeNo, _: &[std::ops::Range<u64>], _: &mut (dyn FnMut(u32) + Send)) {}
 
-    fn see_length(&self, _: InodeNo) {}
+    fn see_length(&self, _: InodeNo) -> Option<u64> {
+        None
+    }
 
     fn length(&self, _: InodeNo) -> Option<u64> {
         None

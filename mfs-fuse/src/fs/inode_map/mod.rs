@@ -13,6 +13,7 @@
 //!
 //! Lock order: `InodeMap::inner` is a leaf; nothing that waits is called while it is held.
 
+mod lengths;
 mod outdated;
 mod unmade;
 
@@ -86,6 +87,8 @@ struct Known {
     shown: InodeNo,
     /// How often the kernel was told of it and has not yet forgotten.
     lookups: u64,
+    /// Of a regular file: how long the kernel takes it to be at least (`lengths`).
+    least_length: u64,
     /// Of a directory: its attributes when they were last seen.
     directory: Option<Box<Attr>>,
     /// Of a directory: where the kernel has it.
@@ -339,6 +342,7 @@ impl Known {
             subject,
             shown,
             lookups: 1,
+            least_length: u64::MAX,
             directory: None,
             place: None,
             is_old: false,

@@ -19,7 +19,8 @@ impl InodeMap {
             (FileId::from_bytes(Bytes::copy_from_slice(&serial))?, hashed(&[b"unmade", &serial]));
         let mut inner = self.inner.lock();
         let number = inner.insert(&Subject::File { node, file, home }.into(), home);
-        inner.by_number.get_mut(&number)?.is_made_up = true;
+        let known = inner.by_number.get_mut(&number)?;
+        (known.is_made_up, known.least_length) = (true, 0);
         Some(number)
     }
 

@@ -201,6 +201,7 @@ impl MountedFs {
             return None;
         }
         state.data.extend_from_slice(data);
+        self.inodes.reaches(unmade.ino, state.data.len() as u64);
         (state.written, state.set.mtime) = (since_boot(), None);
         u32::try_from(data.len()).ok()
     }

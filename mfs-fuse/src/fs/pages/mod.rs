@@ -63,8 +63,8 @@ pub trait PageCache: Send + Sync + std::fmt::Debug {
     /// Has the kernel list a directory, which is opened in the same way. Blocks until it is at its end.
     fn list(&self, ino: InodeNo, opens: &mut (dyn FnMut(u32) + Send));
 
-    /// Has the kernel ask how long a file is. Blocks until it is answered.
-    fn see_length(&self, ino: InodeNo);
+    /// Has the kernel ask how long a file is. Blocks until it is answered; says what it takes that to be then.
+    fn see_length(&self, ino: InodeNo) -> Option<u64>;
 
     /// How long the kernel takes a file to be, without asking; nothing if it does not have it.
     fn length(&self, ino: InodeNo) -> Option<u64>;
@@ -327,24 +327,23 @@ impl Pages {
         }
     }
 
-    /// Has the kernel look how long one of its files is, unless it takes it to be as long as this already.
+    /// Has the kernel look how long one of its files is, unless it takes it to be as long as this already. Says what it
+    /// takes that to be then.
     ///
     /// An answer to the kernel voids those that programs wait for (fs/fuse/inode.c, `fuse_change_attributes`), and
     /// an lseek(2) to the end would go by the length of before. So it is not asked without need.
-    pub async fn look_at(self: &Arc<Self>, ino: InodeNo, length: u64) {
+    pub async fn look_at(self: &Arc<Self>, ino: InodeNo, length: u64) -> Option<u64> {
         let pages = Arc::clone(self);
         let look = move || {
-            let Some(kernel) = pages.kernel.get() else { return };
-            if kernel.length(ino).is_some_and(|taken| taken != length) {
-                kernel.see_length(ino);
-            }
+            let kernel = pages.kernel.get()?;
+            if kernel.length(ino)? == length { Some(length) } else { kernel.see_length(ino) }
         };
-        let _ = tokio::task::spawn_blocking(look).await;
+        tokio::task::spawn_blocking(look).await.ok()?
     }
 
     fn see_lengths(&self, numbers: &[InodeNo]) {
         if let Some(kernel) = self.kernel.get() {
-            numbers.iter().for_each(|ino| kernel.see_length(*ino));
+            numbers.iter().for_each(|ino| _ = kernel.see_length(*ino));
         }
     }
 

@@ -423,6 +423,7 @@ impl MountedFs {
         let is_kept = is_plain && self.cache.behind.keep(key, &handle, offset, data, &cache);
         if let Some(home) = open.home_open().filter(|_| is_kept) {
             home.used().writes();
+            self.inodes.reaches(open.ino, offset + data.len() as u64);
         }
         is_kept.then_some(u32::try_from(data.len()).ok()?)
     }
