@@ -6,7 +6,8 @@ use super::stage::{Two, cases};
 cases! {
     REMOTE:
         where_the_time_is_not_kept_nobody_asks_for_it_until_it_is,
-        small_readings_of_what_is_in_memory_wake_no_thread_of_the_home;
+        small_readings_of_what_is_in_memory_wake_no_thread_of_the_home,
+        a_length_that_was_written_here_is_told_by_one_request;
 }
 
 fn where_the_time_is_not_kept_nobody_asks_for_it_until_it_is(two: &Two<'_>) {
@@ -43,4 +44,14 @@ fn small_readings_of_what_is_in_memory_wake_no_thread_of_the_home(two: &Two<'_>)
     quiet.run(&format!("python3 -c \"{program}\""));
     let count = in_place() - before;
     assert_eq!(count > 32, can_tell, "{count} of 64");
+}
+
+/// To make sure that the kernel knows a length would take two more.
+fn a_length_that_was_written_here_is_told_by_one_request(two: &Two<'_>) {
+    let quiet = Quiet::mount(two);
+    let program = "import os; f = os.open('f', os.O_RDWR | os.O_CREAT)\n\
+        for n in range(100): os.write(f, b'x'); assert os.fstat(f).st_size == n + 1";
+    let line = format!("python3 -c \"{program}\"");
+    let [count] = quiet.raised_by(&line, ["mfs_mount_requests_total"]);
+    assert!(count < 300, "{count} for 100 writes and 100 looks");
 }

@@ -300,7 +300,7 @@ fn the_length_that_fstat_has_told_is_copied_though_others_look_meanwhile(two: &T
         };
         at_once(
             &two.a,
-            |a| until_then(&|| _ = a.write(log, b"n").unwrap()),
+            |a| until_then(&|| a.write(log, b"n").unwrap()),
             &other,
             |other| until_then(&|| _ = other.fstat(looked_at).unwrap()),
         );
