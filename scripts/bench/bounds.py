@@ -1,35 +1,53 @@
 """What the machine itself takes for what every network file system must do: a round trip, a crossing to a FUSE process, a stream of bytes."""
+import itertools
 import json
 import socket
 import ssl
+import statistics
 import subprocess
 import sys
 import time
-from pathlib import Path
+from collections import defaultdict
 
-# Of a stream the best of so many counts.
-ROUNDS, PORT, STREAMS = 20_000, 7801, 3
+ROUNDS, FIRST_PORT = 5_000, 7801
 PIECE, STREAM = 1 << 20, 1 << 30
 
 
-def measure(lab, inputs):
-    """By lab node n2 as the client, n1 as the server."""
-    address = lab.on("n1", "getent", "hosts", "n1").split()[0]
-    found = {"crossing": json.loads(lab.on("n2", "sh", "-c", f"mkdir -p /run/crossing && {inputs}/bounds crossing /run/crossing {ROUNDS}"))["median"]}
-    with _server(lab, f"{inputs}/bounds", "answer", address, str(PORT)):
-        found["round trip"] = json.loads(lab.on("n2", f"{inputs}/bounds", "ask", address, str(PORT), str(ROUNDS)))["median"]
-    certificate = inputs / "certificate.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=bench",
-        "-keyout", certificate, "-out", f"{certificate}.part"], check=True, stderr=subprocess.DEVNULL)
-    with certificate.open("a") as whole:
-        whole.write(Path(f"{certificate}.part").read_text())
-    for number in range(1, 2 * STREAMS + 1):
-        kind = "tls" if number % 2 else "tcp"
-        words = [kind, address, str(PORT + number), str(certificate)]
-        with _server(lab, sys.executable, __file__, "serve", *words):
-            speed = float(lab.on("n2", sys.executable, __file__, "fetch", *words))
-        found[kind] = max(speed, found.get(kind, 0))
-    return found
+class Prices:
+    """They vary with the machine, so they are taken again and again between the workloads. Lab node n2 is the client, n1 the server."""
+
+    def __init__(self, lab, inputs):
+        self.lab, self.program, self.certificate = lab, f"{inputs}/bounds", inputs / "certificate.pem"
+        self.address = lab.on("n1", "getent", "hosts", "n1").split()[0]
+        self.ports = map(str, itertools.count(FIRST_PORT))
+        # Microseconds of "crossing" and "round trip", megabytes a second of "tcp" and "tls".
+        self.samples = defaultdict(list)
+        self.certificate.write_bytes(subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=bench",
+            "-keyout", "-"], check=True, capture_output=True).stdout)
+
+    def take_latencies(self):
+        median = lambda *words: json.loads(self.lab.on("n2", *words))["median"]
+        self.samples["crossing"].append(median("sh", "-c", f"{self.program} crossing $(mktemp -d -p /run) {ROUNDS}"))
+        place = [self.address, next(self.ports)]
+        with _server(self.lab, self.program, "answer", *place):
+            self.samples["round trip"].append(median(self.program, "ask", *place, str(ROUNDS)))
+
+    def take_streams(self):
+        for kind in ["tls", "tcp"]:
+            words = [kind, self.address, next(self.ports), str(self.certificate)]
+            with _server(self.lab, sys.executable, __file__, "serve", *words):
+                self.samples[kind].append(float(self.lab.on("n2", sys.executable, __file__, "fetch", *words)))
+
+
+def medians(samples):
+    return {kind: statistics.median(taken) for kind, taken in samples.items()}
+
+
+def sentence(samples):
+    """What was found, for a document."""
+    said = {kind: f"{statistics.median(taken):,.0f} ({min(taken):,.0f} to {max(taken):,.0f})" for kind, taken in samples.items()}
+    return (f"Between the same two nodes, in turns with the workloads, median (least to most): a round trip of one byte over TCP takes {said['round trip']} µs, a request of the kernel to a FUSE process "
+        f"that answers at once {said['crossing']} µs; one stream carries {said['tcp']} MB/s over TCP and {said['tls']} MB/s with TLS.")
 
 
 class _server:

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 from statistics import median
 
+import bounds
 from catalogue import BOUND_GOAL, GOALS, OPERATION_GOALS, STREAM_GOAL, STREAMS, WORKLOADS
 from ratios import REFERENCE, Figures
 
@@ -155,12 +156,10 @@ def bound_table(figures):
     return table(["workload", *head], [row for row in rows if set(row[1:]) != {"-"}])
 
 
-def bounds_lines(figures):
-    bounds = figures.prices
-    if not bounds:
+def bounds_lines(figures, samples):
+    if not samples:
         return []
-    return ["## What the machine takes for it", "", f"Between the same two nodes: a round trip of one byte over TCP {bounds['round trip']:.0f} µs, a request of the kernel to a FUSE process "
-        f"that answers at once {bounds['crossing']:.0f} µs; one stream carries {bounds['tcp']:,.0f} MB/s over TCP and {bounds['tls']:,.0f} MB/s with TLS.", "", *stream_table(figures),
+    return ["## What the machine takes for it", "", bounds.sentence(samples), "", *stream_table(figures),
         "The bound of a workload is its messages and requests (see Messages) at those prices, one after the other: it leaves out the work on the files, and where they overlap it is too high. "
         "These are the workloads in which it is more than the local file system takes:", "", *bound_table(figures)]
 
@@ -181,7 +180,7 @@ def write(found):
         *(["Not measured:", "", *missing, ""] if missing else []),
         "## Goals", "", *goal_table(figures), *operation_table(figures),
         "Rows in which another network file system is faster than a remote mount; in bold if even the slowest of its runs is faster than the mount's best:", "", *behind, "",
-        *bounds_lines(figures),
+        *bounds_lines(figures, found["bounds"]),
         "## Times slower than the local file system, median", "", *ratio_table(figures, median),
         *([] if once else ["## The same, best run against best run", "", "What else runs on the machine matters less here.", "", *ratio_table(figures, min)]),
         *cooled(found, figures.keys),

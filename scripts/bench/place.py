@@ -6,6 +6,8 @@ import subprocess
 import time
 from contextlib import contextmanager
 
+BRIEF_TIMES = 10
+
 
 class Failed(Exception):
     """A workload that does not work there, or takes too long."""
@@ -99,6 +101,13 @@ class Place:
         with self.measured(key):
             return run(command, patience, **more)
 
+    def brief(self, key, command):
+        """What is warm and over within milliseconds, several times: one time says more of the machine than of the file system."""
+        with self.measured(key) as sample:
+            for _ in range(BRIEF_TIMES):
+                run(command, 20)
+            sample["done"] = BRIEF_TIMES
+
     def loop(self, key, operation, directory, files, seconds, threads=1):
         """One operation on each of so many files of 4 KiB; how many it managed."""
         with self.measured(key) as sample:
@@ -106,10 +115,10 @@ class Place:
             sample.update(json.loads(said))
         return sample["done"]
 
-    def map(self, key, file, order, seconds=4):
+    def map(self, key, file, order, seconds=4, times=1):
         with self.measured(key) as sample:
-            sample.update(json.loads(run([f"{self.inputs}/loops", "map", file, order, str(seconds)], seconds + 20)))
-            sample["done"] /= 1e6
+            said = [json.loads(run([f"{self.inputs}/loops", "map", file, order, str(seconds)], seconds + 20)) for _ in range(times)]
+            sample.update(done=sum(one["done"] for one in said) / 1e6, seconds=sum(one["seconds"] for one in said))
 
     def fio(self, key, file, order, size, seconds, *more):
         with self.measured(key) as sample:

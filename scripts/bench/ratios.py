@@ -1,6 +1,7 @@
 """Figures from samples: what one column took against another."""
 import statistics
 
+from bounds import medians
 from catalogue import GROUPS, WORKLOADS
 
 REFERENCE = "native"
@@ -10,7 +11,7 @@ class Figures:
     """The samples of one run of the harness, by column and workload."""
 
     def __init__(self, found):
-        self.prices = found["bounds"]
+        self.prices = medians(found["bounds"])
         self.samples = {label: {} for label in found["columns"]}
         for label, samples in found["samples"].items():
             for sample in samples:

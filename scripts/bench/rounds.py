@@ -72,8 +72,17 @@ def many(directory, inputs):
     for row, operation in [("stat one of 5,000 files, client cold", "stat"), ("read one of them, client cold", "read")]:
         cool(directory)
         yield row, loop(operation)
+    for row, command in [("du", "du -s"), ("ls -l", "ls -l")]:
+        cool(directory)
+        yield f"{row} of them, client cold", timed(f"{command} {directory} >/dev/null")
+
+
+def sweep(directory, inputs):
+    if not os.listdir(directory):
+        run(f"tar xf {inputs}/tree.tar -C {directory}", 180)
     cool(directory)
-    yield "du of them, client cold", timed(["du", "-s", directory])
+    for row in ["cat 10,000 files, client cold", "cat them again"]:
+        yield row, timed(f"find {directory} -type f -print0 | xargs -0 cat >/dev/null")
 
 
 def large(directory, inputs):
@@ -86,7 +95,7 @@ def large(directory, inputs):
     os.unlink(file)
 
 
-GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "large": large}
+GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "large": large}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

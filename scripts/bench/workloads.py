@@ -6,7 +6,7 @@ import sqlite3
 import time
 
 from inputs import GIT
-from place import Failed, run
+from place import BRIEF_TIMES, Failed, run
 
 
 def io(place):
@@ -140,8 +140,8 @@ def execute(place):
     if place.cool_all():
         place.timed("exec-cold", [program], 15)
     run([program])
-    place.timed("exec-warm", [program], 15)
-    place.map("map-warm", program, "sequential")
+    place.brief("exec-warm", [program])
+    place.map("map-warm", program, "sequential", times=BRIEF_TIMES)
     if place.cool_client():
         place.map("map-fresh", program, "sequential")
     if place.cool_client():
