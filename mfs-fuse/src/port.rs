@@ -250,6 +250,12 @@ impl Port {
         offset: u64,
         reply: impl Reply<AttributedPage>,
     ) {
+        // The kernel asks so at the beginning in any case, and further on only if the files are used.
+        if offset > 0
+            && let Some(listing) = self.fs.list_beside(asker, ino)
+        {
+            self.begin(listing);
+        }
         let mut known = self.fs.known_attributed(asker, ino, fh, offset);
         if let Some(page) = known.take_if(AttributedPage::is_ready) {
             return Self::answer_known("readdirplus", reply, Ok(page));

@@ -100,7 +100,7 @@ impl<'s> Quiet<'s> {
     }
 
     /// Counters of the mount, by operation.
-    fn counts(&self, metric: &str) -> BTreeMap<String, u64> {
+    pub(super) fn counts(&self, metric: &str) -> BTreeMap<String, u64> {
         let own = self.figure(metric);
         let counts = own.as_object().expect("it counts by operation");
         let count = |value: &Value| value.as_u64().expect("a count");

@@ -242,6 +242,11 @@ impl<'s> Two<'s> {
         self.set.actor(self.sides[1], &self.directory)
     }
 
+    /// A process of the home, beside all mounts.
+    pub(super) fn at_home(&self) -> Actor {
+        self.set.actor(Pair::Local.sides()[1], &self.directory)
+    }
+
     /// A number that is another one for every case, pair and round, and always the same for each.
     pub(super) fn seed(&self) -> u64 {
         // FNV-1a, which no release of a library changes.

@@ -1,7 +1,9 @@
 //! Programs that go through many files, as tar(1), grep(1) and rm(1) do: what the mount fetches ahead
 //! for them, by its own counters, and that nobody can tell.
 
-use mfs_tests::Node;
+use std::time::Duration;
+
+use mfs_tests::{Node, eventually};
 
 use super::messages::{DIRECT, Quiet};
 use super::stage::{Two, cases};
@@ -11,10 +13,12 @@ cases! {
         who_reads_file_after_file_finds_the_next_ones_there,
         what_was_fetched_ahead_is_as_new_as_its_file,
         nothing_is_fetched_ahead_whose_time_of_access_would_tell,
+        nothing_is_fetched_ahead_while_nothing_may_be_remembered,
         who_lists_a_tree_finds_the_next_directories_there,
         so_does_who_lists_a_tree_of_his_own_node,
         a_walk_by_names_through_the_own_node_lists_its_directories,
         a_large_directory_of_the_own_node_is_remembered_after_one_look,
+        its_listing_goes_on_before_a_name_is_missed,
         the_kernel_is_primed_with_files_that_are_as_new_as_any,
         a_huge_directory_is_not_listed_for_some_of_its_names,
         who_reads_all_over_a_file_gets_it_by_few_messages,
@@ -75,6 +79,15 @@ fn nothing_is_fetched_ahead_whose_time_of_access_would_tell(two: &Two<'_>) {
     assert!(fetched > 0);
 }
 
+/// As when the home has no descriptors left for leases: each file would be opened twice.
+fn nothing_is_fetched_ahead_while_nothing_may_be_remembered(two: &Two<'_>) {
+    let writer = two.at_home();
+    given_files(two);
+    (1..=400).for_each(|name| _ = writer.open(&name.to_string(), libc::O_WRONLY).unwrap());
+    let line = "test $(cat $(ls -U | head -n 150) | sort -u | wc -l) = 150";
+    assert_eq!(Quiet::mount(two).raised_by(line, PREFETCHES), [0, 0]);
+}
+
 fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {
     lists_a_tree(two, two.node_of_a());
 }
@@ -105,6 +118,16 @@ fn a_large_directory_of_the_own_node_is_remembered_after_one_look(two: &Two<'_>)
     let line = "test $(ls -l | wc -l) = 3001";
     let directly = quiet.counted_by(DIRECT, || drop(quiet.run(line)));
     assert!(directly.get("Lookup").is_none_or(|names| *names < 200), "{directly:?}");
+}
+
+/// The first stretch has 1,024 entries.
+fn its_listing_goes_on_before_a_name_is_missed(two: &Two<'_>) {
+    at_home(two, "seq 1500 | xargs touch");
+    let quiet = Quiet::mount_at(two.home().0, two);
+    let program = "import os; [entry.stat() for _, entry in zip(range(700), os.scandir())]";
+    quiet.run(&format!("python3 -I -c '{program}'"));
+    let listings = || quiet.counts("mfs_client_requests_sent_total")["ReadDir"];
+    eventually("the second stretch is asked for", Duration::from_secs(60), || listings() > 1);
 }
 
 /// All names are read before one is used, as by du(1): the kernel would look up each. The last fifth nobody has used when it is changed.

@@ -10,16 +10,17 @@
 //! Of the own node (dfsa=1), too, only mfsd says when something changes. So what is read of it again and again is listed
 //! there, as if it were another node's. But nobody depends on it: without mfsd the files are used as before.
 //!
-//! Lock order: `Unfinished` is a leaf.
+//! Lock order: both parts of `Unfinished` are leaves.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, poll_fn};
+use futures_util::future::{FutureExt, join, poll_fn};
 use mfs::clock::since_boot;
 use mfs::eager;
 use mfs::sync::Mutex;
 use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
+use tokio::sync::watch;
 
 use super::backing::Backing;
 use super::handle_map::{Fetched, Listed, OpenFile, OpenedHere, Opener};
@@ -73,7 +74,14 @@ pub(super) struct Missed {
 
 /// The directory that was listed last, if that was only in part: the next time it goes on from there.
 #[derive(Debug, Default)]
-pub(super) struct Unfinished(Mutex<Option<(NodeId, FileId, Listed)>>);
+pub(super) struct Unfinished {
+    last: Mutex<Option<(NodeId, FileId, Listed)>>,
+    /// The directory whose listing goes on beside who reads it. Who watches this hears of each stretch that has come.
+    pub(super) beside: watch::Sender<Option<InodeNo>>,
+}
+
+/// A listing goes on beside its reader until this is dropped.
+struct Beside(watch::Sender<Option<InodeNo>>);
 
 // === impl Missed ===
 
@@ -142,6 +150,14 @@ impl Missed {
         let (bet, earned) = (self.next * ENTRIES_AT_FIRST, BET + self.next * ENTRIES_EACH);
         self.next = if self.next < LAST { self.next * GROWTH } else { u32::MAX };
         Some(if bet < earned { bet } else { earned })
+    }
+}
+
+// === impl Beside ===
+
+impl Drop for Beside {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
     }
 }
 
@@ -220,13 +236,31 @@ impl MountedFs {
         (node, file): (NodeId, &FileId),
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         self.nodes.local(node)?;
-        self.unfinished.0.lock().as_ref().filter(|last| (last.0, &last.1) == (node, file))?;
-        let fs = Arc::clone(self);
+        self.unfinished.last.lock().as_ref().filter(|last| (last.0, &last.1) == (node, file))?;
+        // Now: he may be answered before this begins.
+        let (fs, request) = (Arc::clone(self), Request::of(asker));
         Some(async move {
-            let request = Request::of(asker);
             if let Ok(place) = fs.place(&request.origin(), ino, Errno::NotDir).await {
                 fs.list_ahead(&request, ino, &place, Missed::add_all).await;
             }
+        })
+    }
+
+    /// The same for who reads on in it with attributes, as `ls -l` does. He works on what has come while mfsd looks at what
+    /// follows, and waits for one stretch at a time (`attributed`), for [`LONGEST`] in all.
+    pub fn list_beside(
+        self: &Arc<Self>,
+        asker: Asker,
+        ino: InodeNo,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let (node, file, _) = self.at_home(&self.inodes.find(ino)?)?;
+        let listing = self.list_on(asker, ino, (node, &file))?;
+        let place = &self.unfinished.beside;
+        let is_free = place.send_if_modified(|now| now.is_none() && now.replace(ino).is_none());
+        let beside = is_free.then(|| Beside(place.clone()))?;
+        Some(async move {
+            listing.await;
+            drop(beside);
         })
     }
 
@@ -258,7 +292,7 @@ impl MountedFs {
         let cache = self.cache.node(place.node);
         let is_same =
             |(node, file, _): &mut (_, _, _)| (&*node, &*file) == (&place.node, &place.file);
-        let before = self.unfinished.0.lock().take_if(is_same).map(|(_, _, listed)| listed);
+        let before = self.unfinished.last.lock().take_if(is_same).map(|(_, _, listed)| listed);
         let is_true = |listed: &Listed| {
             listed.collecting.as_ref().is_some_and(|so_far| cache.has_still(place.home, so_far))
         };
@@ -275,8 +309,9 @@ impl MountedFs {
             // The home looks at the next stretch while this one is taken in, if the request leaves first.
             let mut asking = std::pin::pin!(self.ask_for(open, asker, next));
             let asking = poll_fn(|context| eager::at_once(|| asking.as_mut().poll(context)));
-            let (asked, taken) =
-                join(asking, self.take_in(open, asker, (after, stretch), &mut listed)).await;
+            let taking = self.take_in(open, asker, (after, stretch), &mut listed);
+            let taking = taking.inspect(|_| self.unfinished.beside.send_modify(|_| {}));
+            let (asked, taken) = join(asking, taking).await;
             (after, stretch) = (next, taken.and(asked)?);
         }
         self.take_in(open, asker, (after, stretch), &mut listed).await?;
@@ -284,7 +319,7 @@ impl MountedFs {
             cache.has_listed(since_boot(), place.home);
             return Ok(());
         }
-        *self.unfinished.0.lock() = Some((place.node, place.file.clone(), listed));
+        *self.unfinished.last.lock() = Some((place.node, place.file.clone(), listed));
         Ok(())
     }
 }

@@ -75,7 +75,11 @@ impl MountedFs {
                     AttributedPage::new(self, (asker, ino), page)
                 }
             };
+            let mut beside = self.unfinished.beside.subscribe();
             while let Err((name, number, kind)) = page.find_first() {
+                if self.is_listed_beside(ino) && beside.changed().await.is_ok() {
+                    continue;
+                }
                 page.first = match self.lookup(&Request::of(asker), ino, name).await {
                     Ok((attr, believed)) => Some((attr, believed.both())),
                     Err(Errno::NoEnt) => None,
@@ -112,7 +116,7 @@ impl MountedFs {
         let (entry, is_leased) = match cache.entry(since_boot(), uid, directory, name) {
             Some(entry) => (entry, true),
             // Who looks it up lists the directory then; the kernel would else ask for each of these again.
-            None if cache.is_listing_due(home) => return None,
+            None if cache.is_listing_due(home) || self.is_listed_beside(parent) => return None,
             None => {
                 let seen = self.seen(&subject, name)?;
                 cache.missed(since_boot(), home, Missed::add);
@@ -131,6 +135,11 @@ impl MountedFs {
             let (attr, believed) = self.trust((parent, name), (node, &cache), home, attr);
             (attr, believed.both())
         }))
+    }
+
+    /// Whether more of a directory is on its way ([`Self::list_beside`]).
+    fn is_listed_beside(&self, directory: InodeNo) -> bool {
+        *self.unfinished.beside.borrow() == Some(directory)
     }
 
     /// Whether the kernel finds the first file of a listing by itself, and so probably the others.

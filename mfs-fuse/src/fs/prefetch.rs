@@ -74,6 +74,8 @@ impl MountedFs {
         let Some(used) = cache.attr_if_held(now, home) else { return };
         let directory = match used.kind {
             FileKind::Directory => Some(ino),
+            // Its home had no lease for this one, as when it is out of descriptors: the next would come in vain.
+            _ if cache.reading(now, home).is_none() => None,
             _ => cache.believed(now, home).first().map(|at| at.parent),
         };
         let Some(listed) = directory.and_then(|ino| self.remembered(asker, ino)) else { return };
