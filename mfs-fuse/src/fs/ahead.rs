@@ -247,7 +247,7 @@ impl MountedFs {
     }
 
     /// The same for who reads on in it with attributes, as `ls -l` does. He works on what has come while mfsd looks at what
-    /// follows, and waits for one stretch at a time (`attributed`), for [`LONGEST`] in all.
+    /// follows, and waits for one stretch at a time (`attributed`), for `LONGEST` in all.
     pub fn list_beside(
         self: &Arc<Self>,
         asker: Asker,
