@@ -15,7 +15,7 @@ use super::progress::Progress;
 use super::state::Lab;
 
 /// By the name that the kernel keeps.
-const DAEMON: &str = "mfsd";
+pub(super) const DAEMON: &str = "mfsd";
 
 /// Where the mfsd that `mfs init`, `mfs join` and this start say what they do; in the node.
 const LOG: &str = "/run/mfs/mfsd.log";

@@ -102,10 +102,5 @@ pub(super) fn heal(lab: &Lab, node: LabNode) -> anyhow::Result<()> {
 
 /// The daemon and the mounts of a node.
 pub(super) fn ours(init: &Process) -> Vec<Process> {
-    daemon::running(init).into_iter().chain(init.named(&MOUNTS)).collect()
-}
-
-/// Whether the daemon of a node runs.
-pub(super) fn has_daemon(init: &Process) -> bool {
-    !daemon::running(init).is_empty()
+    init.named(&[&[daemon::DAEMON][..], &MOUNTS].concat())
 }

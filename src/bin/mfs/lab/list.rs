@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
+use super::daemon::DAEMON;
 use super::faults;
 use super::names::LabNode;
 use super::process::Process;
@@ -138,9 +139,11 @@ impl NodeState {
             None => Self::Off,
             Some(_) if cut => Self::Partitioned,
             Some(_) if lab.settings.bare => Self::Up,
-            Some(init) if faults::ours(&init).iter().any(Process::is_stopped) => Self::Stopped,
-            Some(init) if !faults::has_daemon(&init) => Self::NoDaemon,
-            Some(_) => Self::Up,
+            Some(init) => match faults::ours(&init) {
+                ours if ours.iter().any(Process::is_stopped) => Self::Stopped,
+                ours if ours.iter().any(|process| process.has_name(DAEMON)) => Self::Up,
+                _ => Self::NoDaemon,
+            },
         }
     }
 

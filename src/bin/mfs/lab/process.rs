@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::fs;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -67,27 +66,19 @@ impl Process {
         every_id().filter_map(Self::open).filter(is_called).collect()
     }
 
-    /// All processes in the process namespace whose first process this is, with their names as the
-    /// kernel keeps them (15 bytes).
-    pub(super) fn inside(&self) -> Vec<(Self, OsString)> {
+    /// The processes in the process namespace whose first process this is that have one of these names.
+    pub(super) fn named(&self, names: &[&str]) -> Vec<Self> {
         let namespace = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
         let Some(own) = namespace(self.id()) else { return Vec::new() };
-        every_id()
-            .filter_map(Self::open)
-            .filter(|process| namespace(process.id()).is_some_and(|other| other == own))
-            .filter_map(|process| {
-                let mut name = fs::read(format!("/proc/{}/comm", process.id())).ok()?;
-                name.pop();
-                Some((process, OsString::from_vec(name)))
-            })
-            .collect()
+        let is_one = |pid: &i32| namespace(*pid).as_ref() == Some(&own) && is_named(*pid, names);
+        // Asked again once it is held: the id may have gone to another process in between.
+        let held = every_id().filter(is_one).filter_map(Self::open);
+        held.filter(|process| is_one(&process.id())).collect()
     }
 
-    /// Those of them that have one of these names.
-    pub(super) fn named(&self, names: &[&str]) -> Vec<Self> {
-        let inside = self.inside().into_iter();
-        let is_one = |name: &OsString| names.iter().any(|n| name == n);
-        inside.filter(|(_, name)| is_one(name)).map(|(process, _)| process).collect()
+    /// Whether this is its name.
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        is_named(self.id(), &[name])
     }
 
     /// Its id in the machine's namespace.
@@ -135,6 +126,12 @@ impl AsFd for Process {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
+}
+
+/// Whether a process has one of these names, as the kernel keeps them (15 bytes).
+fn is_named(pid: i32, names: &[&str]) -> bool {
+    let name = fs::read_to_string(format!("/proc/{pid}/comm"));
+    name.is_ok_and(|name| names.contains(&name.trim_end_matches('\n')))
 }
 
 /// The ids of all processes that this one can see.
