@@ -98,7 +98,9 @@ fn perform(call: Call, room: &mut Vec<u8>) -> std::io::Result<Answer> {
     Ok(match call {
         Call::System { number, words } => system(number, words),
         Call::Read { fd, length, at } => {
-            room.resize(length.max(room.len()), 0);
+            if room.len() < length {
+                *room = vec![0; length];
+            }
             let result = sys::system(
                 libc::SYS_pread64,
                 [fd as usize, room.as_mut_ptr() as usize, length, at, 0, 0],

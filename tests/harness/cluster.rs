@@ -169,10 +169,23 @@ impl Cluster {
         let output = lab_with(&words, more);
         assert!(output.status.success(), "mfs lab {}: {}", words.join(" "), said(&output));
     }
+
+    /// Prints what its processes wait for and the end of its logs: a seldom failure may not come again.
+    fn print_state(&self) {
+        let line = "ps -eo pid,ppid,stat,wchan:24,comm | head -n 40; tail -n 15 /run/mfs/*.log";
+        for node in self.nodes() {
+            if let Ok(output) = node.command("timeout").args(["5", "sh", "-c", line]).output() {
+                eprintln!("{}:\n{}", node.name(), String::from_utf8_lossy(&output.stdout));
+            }
+        }
+    }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.print_state();
+        }
         let output = lab(&["down", "--name", &self.name]);
         let complaint = if output.status.success() {
             self.before.left_behind(&self.name)

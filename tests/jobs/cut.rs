@@ -204,7 +204,11 @@ fn signals_arrive_once_although_the_way_is_cut_under_them() {
         expected.join("\n")
     };
     let hears = |expected: String| {
-        eventually("it hears it", LONG, || n1.try_run("cat /data/heard").stdout.trim() == expected);
+        eventually(&format!("it hears {expected:?}"), LONG, || {
+            let heard = n1.try_run("cat /data/heard").stdout;
+            assert!(expected.starts_with(heard.trim()), "{heard:?} instead of {expected:?}");
+            heard.trim() == expected
+        });
     };
     for _ in 0..3 {
         hears(sends("USR1"));

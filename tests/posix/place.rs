@@ -25,9 +25,9 @@ pub(super) enum Kind {
     Served,
 }
 
-/// The laboratory that all cases share; it comes up with the first.
+/// The laboratory that all cases share, and the trees of its nodes; it comes up with the first.
 #[derive(Debug, Default)]
-pub(super) struct Stage(OnceLock<Cluster>);
+pub(super) struct Stage(OnceLock<(Cluster, [PathBuf; 2])>);
 
 /// A directory for one case.
 #[derive(Debug)]
@@ -75,19 +75,20 @@ impl Kind {
 impl Stage {
     /// A new, empty directory for the case `label`, open to all users, on a mount of this kind.
     pub(super) fn place(&self, kind: Kind, label: &str) -> Place<'_> {
-        let cluster = self.0.get_or_init(|| {
+        let (cluster, roots) = self.0.get_or_init(|| {
             let cluster = Setup::nodes(2).up();
             let again = "mkdir -p /mfs0 && mount -t mfs -o dfsa=0 mfs /mfs0";
             cluster.node(1).run(again);
-            cluster
+            let roots = [1, 2].map(|number| cluster.node(number).root());
+            (cluster, roots)
         });
         let (mount, home) = kind.way();
         let directory: String =
             label.chars().map(|c| if c.is_alphanumeric() { c } else { '-' }).collect();
         let place = Place {
             kind,
-            dir: cluster.node(1).path(&format!("{mount}/data/{directory}")),
-            home: cluster.node(home).path(&format!("/data/{directory}")),
+            dir: roots[0].join(mount.trim_start_matches('/')).join("data").join(&directory),
+            home: roots[home as usize - 1].join("data").join(&directory),
             inside: format!("{mount}/data/{directory}"),
             inside_home: format!("/data/{directory}"),
             cluster,
