@@ -54,14 +54,14 @@ manuals:
 
 demo:
 	@scripts/preflight demo
-	@# As the tests build it: that takes a third of the time, and make test goes on from it.
-	scripts/build
+	@# As the tests build it: make test goes on from it.
+	scripts/once scripts/build
 	@# Without CRIU the demo shows all but moves.
 	@criu=$$(scripts/criu "$(CURDIR)/target/tools/criu" | sed -n 's/^CRIU: //p'); \
 	    scripts/as-root env $${criu:+"MFS_CRIU=$$criu"} target/debug/mfs demo
 
 test:
-	@scripts/test
+	@scripts/once scripts/test
 
 check: fmt clippy doc test
 
