@@ -44,7 +44,7 @@ impl FdBudget {
         Self(Arc::new(Share { limit, taken: AtomicUsize::new(0), whole: None, is_spare: false }))
     }
 
-    /// Half of what the process may open (RLIMIT_NOFILE), but for a reserve; see `beside` for the other half.
+    /// Half of what the process may open (RLIMIT_NOFILE), but for a reserve; see `beside` for the rest.
     pub fn of_process() -> Self {
         let most = rustix::process::getrlimit(Resource::Nofile).current.unwrap_or(1 << 20);
         let most = usize::try_from(most).unwrap_or(usize::MAX).saturating_sub(Self::RESERVED);
@@ -84,10 +84,10 @@ impl FdBudget {
         self.0.limit
     }
 
-    /// As many again, which the process may open beside it: for what is held only to save messages, and never takes
-    /// the place of what is asked for.
+    /// Half as many again, a quarter of what the process may open: for what is held only to save messages. That never takes
+    /// the place of what is asked for, and leaves the last quarter to connections and jobs, which are not counted.
     pub(super) fn beside(&self) -> Self {
-        let (limit, taken) = (self.limit(), AtomicUsize::new(0));
+        let (limit, taken) = (self.limit() / 2, AtomicUsize::new(0));
         Self(Arc::new(Share { limit, taken, whole: None, is_spare: true }))
     }
 

@@ -250,7 +250,7 @@ fn leases_never_take_the_descriptors_that_opens_need() {
         leases.extend(export.lease_for_reading(&opens.find(open).unwrap()));
         export.call(&caller, op::Release { open }, opens).unwrap();
     }
-    assert_eq!(leases.len(), 100, "there is an end to them, too");
+    assert_eq!(leases.len(), 50, "there is an end to them, too");
 }
 
 /// The lease keeps the description of an open that has ended; its lock is none of that.

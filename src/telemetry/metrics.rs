@@ -156,7 +156,7 @@ metrics! {
     /// Files that no local process opens for writing unnoticed, since mounts open and read them without a message.
     SERVER_FILES_GUARDED: Gauge = "mfs_server_files_guarded",
         Gauge, Count, Experimental, Daemon;
-    /// Most of them: nearly half of the descriptors that mfsd may open.
+    /// Most of them: nearly a quarter of the descriptors that mfsd may open.
     SERVER_FILES_GUARDED_LIMIT: Gauge = "mfs_server_files_guarded_limit",
         Gauge, Count, Experimental, Daemon;
     /// Local openings for writing that waited for mounts to let a file go, counted by file.

@@ -47,7 +47,7 @@ fn what_nobody_changed_is_asked_for_once() {
     assert!(hits.values().filter_map(Value::as_i64).sum::<i64>() > 1_000, "{figures}");
 }
 
-/// Fewer where fewer may be guarded, as mfsd may have less than 23,000 descriptors. Their times and numbers are not
+/// Fewer where fewer may be guarded, as mfsd may have less than 52,000 descriptors. Their times and numbers are not
 /// those that git has noted at home, so that it reads them all. They lie on the tree's own file system: what is mounted
 /// below it is not kept busy for long.
 #[test]
