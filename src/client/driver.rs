@@ -43,8 +43,8 @@ pub(super) enum Command {
     Submit(Submission, Answering),
     /// Nobody waits for this any more.
     GiveUp(RequestId),
-    /// Who waits for this waits for ever.
-    Insist(RequestId),
+    /// Whether who waits for this waits for ever.
+    Insists(RequestId, bool),
     /// End the session and the task; the answer comes when it is said.
     End(oneshot::Sender<()>),
 }
@@ -136,7 +136,7 @@ impl Driver {
                         self.submit(submission, answering);
                     }
                     Some(Command::GiveUp(id)) => self.give_up(id),
-                    Some(Command::Insist(id)) => self.step(Event::Insist(id)),
+                    Some(Command::Insists(id, insists)) => self.step(Event::Insists(id, insists)),
                     Some(Command::End(done)) => {
                         ended = Some(done);
                         break;

@@ -294,7 +294,9 @@ impl Peers {
         limit: Option<Duration>,
     ) -> Answered<Outcome> {
         let id = door.ids.draw();
-        let submission = Submission { id, caller: Arc::clone(caller), ask, patience: limit };
+        let may_insist = limit.is_some() && patience.insists.is_some();
+        let submission =
+            Submission { id, caller: Arc::clone(caller), ask, patience: limit, may_insist };
         let (answering, answer) = oneshot::channel();
         if door.commands.send(Command::Submit(submission, answering)).is_err() {
             return Answered::without(Err(Errno::HostDown)); // the node left the cluster this moment
@@ -302,9 +304,7 @@ impl Peers {
         let mut waiting = Waiting { door, id, answered: false };
         let insisting = async {
             self.callers.waited(INSISTS_AFTER).await;
-            if patience.insists().await {
-                drop(door.commands.send(Command::Insist(id)));
-            }
+            drop(door.commands.send(Command::Insists(id, patience.insists().await)));
             std::future::pending::<Infallible>().await
         };
         tokio::select! {
@@ -316,7 +316,7 @@ impl Peers {
             () = self.callers.interrupted(patience.interrupted.as_ref()) => {
                 Answered::unknown(Errno::Intr)
             }
-            never = insisting, if limit.is_some() && patience.insists.is_some() => match never {},
+            never = insisting, if may_insist => match never {},
         }
     }
 

@@ -223,6 +223,28 @@ fn signals_arrive_once_although_the_way_is_cut_under_them() {
     assert!(job.end().status.success());
 }
 
+/// A call begins every tenth of a second, so that some have only just been sent when the home is given up.
+#[test]
+fn calls_wait_for_a_home_that_is_cut_off_whenever_they_have_begun() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let line = r#"python3 -c "
+import os, time, concurrent.futures as futures
+files = [os.open(f'f{n}', os.O_CREAT | os.O_WRONLY | os.O_APPEND) for n in range(60)]
+def append(n): time.sleep(1 + n / 10); os.write(files[n], b'x')
+os.mkdir('ready')
+list(futures.ThreadPoolExecutor(60).map(append, range(60)))
+""#;
+    let job = Moving::begin(&cluster, line);
+    eventually("it appends", LONG, || n1.try_run("test -s /data/f1").status.success());
+    n2.partition();
+    eventually("the home is given up", LONG, || !n2.try_run("touch /mfs/n1/data").status.success());
+    n2.heal();
+    let output = job.end();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(n1.run("stat -c %s /data/f* | uniq"), "1");
+}
+
 #[test]
 fn input_that_has_ended_is_whole_although_the_way_is_cut_under_its_end() {
     let cluster = Setup::nodes(2).up();

@@ -16,7 +16,7 @@ use crate::types::{Caller, Errno, RequestId};
 
 impl Session {
     pub(super) fn submit(&mut self, now: Instant, submission: Submission, out: &mut Vec<Action>) {
-        let Submission { id, caller, ask, patience } = submission;
+        let Submission { id, caller, ask, patience, may_insist } = submission;
         let known = self.close_unasked(&ask);
         if let Some(answer) = known.or_else(|| self.release_later(now, &ask, &caller)) {
             out.push(Action::Answer(id, answer));
@@ -29,7 +29,9 @@ impl Session {
             }
             Ask::Root => Class::Control,
         };
-        self.requests.queue(id, Item::new(ask, caller, class, Role::Call { patience }));
+        let mut item = Item::new(ask, caller, class, Role::Call { patience });
+        item.may_insist = may_insist;
+        self.requests.queue(id, item);
         // A lock may be waited for as long as its caller likes: its time runs from the sending on.
         if let (Some(patience), false) = (patience, class == Class::LockWait) {
             self.requests.set_deadline(id, Deadline::after(now, patience));
@@ -54,13 +56,15 @@ impl Session {
         Some(Answered::without(if is_lost { Err(Errno::Io) } else { Ok(Outcome::Done(())) }))
     }
 
-    /// Whoever waits for this request does so for ever.
-    pub(super) fn insist(&mut self, id: RequestId) {
+    /// Whoever waits for this request has said whether that is for ever.
+    pub(super) fn decide(&mut self, id: RequestId, insists: bool, out: &mut Vec<Action>) {
         let Some(item) = self.requests.get_mut(id) else { return };
-        if let Role::Call { patience } = &mut item.role {
+        item.may_insist = false;
+        if insists && let Role::Call { patience } = &mut item.role {
             *patience = None;
             self.requests.set_deadline(id, Deadline::NEVER);
         }
+        self.tell_if_away(id, out);
     }
 
     /// Nobody waits for this request any more.
@@ -166,12 +170,17 @@ impl Session {
     pub(super) fn go_away(&mut self, errno: Errno, out: &mut Vec<Action>) {
         self.away = Some(errno);
         for id in self.requests.ids() {
-            let role = self.requests.get(id).map(|item| item.role);
-            if let Some(Role::Call { patience: Some(_) }) = role {
-                let answer = self.unanswered(id, errno);
-                self.give_up(id, out);
-                out.push(Action::Answer(id, answer));
-            }
+            self.tell_if_away(id, out);
+        }
+    }
+
+    /// Ends the wait for a node that is away, of a caller that is known not to wait for ever.
+    fn tell_if_away(&mut self, id: RequestId, out: &mut Vec<Action>) {
+        let role = self.requests.get(id).filter(|item| !item.may_insist).map(|item| item.role);
+        if let (Some(errno), Some(Role::Call { patience: Some(_) })) = (self.away, role) {
+            let answer = self.unanswered(id, errno);
+            self.give_up(id, out);
+            out.push(Action::Answer(id, answer));
         }
     }
 

@@ -79,6 +79,9 @@ pub struct Submission {
     pub ask: Ask,
     /// How long the caller waits; `None`: for ever, also while the node is away.
     pub patience: Option<Duration>,
+    /// The caller will say whether it waits for ever after all ([`Event::Insists`]), unless it is answered soon. If the
+    /// node goes away before that, it is not told until then: what was sent could not be asked for a second time.
+    pub may_insist: bool,
 }
 
 /// What happens to a session.
@@ -88,8 +91,8 @@ pub enum Event {
     Submit(Submission),
     /// A caller does not wait any more; there will be no answer to it.
     GiveUp(RequestId),
-    /// A caller waits for ever, also while the node is away.
-    Insist(RequestId),
+    /// Whether a caller waits for ever, also while the node is away.
+    Insists(RequestId, bool),
     /// A connection is up, and greeted with this.
     Up(Lane, Arc<Welcome>),
     /// A connection is gone. Nothing that was received over it follows.
@@ -261,7 +264,7 @@ impl Session {
         match event {
             Event::Submit(submission) => self.submit(now, submission, &mut out),
             Event::GiveUp(id) => self.give_up(id, &mut out),
-            Event::Insist(id) => self.insist(id),
+            Event::Insists(id, insists) => self.decide(id, insists, &mut out),
             Event::Up(lane, welcome) => self.up(now, lane, welcome, &mut out),
             Event::Down(lane) => self.down(lane),
             Event::Reply(reply) => self.reply(reply, &mut out),

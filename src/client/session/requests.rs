@@ -53,6 +53,8 @@ pub(super) struct Item {
     pub(super) released: Vec<OpenId>,
     /// The server did not know its open once already.
     pub(super) reopened: bool,
+    /// Its caller has yet to say whether it waits for ever.
+    pub(super) may_insist: bool,
     deadline: Deadline,
 }
 
@@ -91,6 +93,7 @@ impl Item {
             first: None,
             released: Vec::new(),
             reopened: false,
+            may_insist: false,
             deadline: Deadline::NEVER,
         }
     }

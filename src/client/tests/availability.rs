@@ -132,6 +132,25 @@ async fn whoever_has_nothing_else_waits_for_a_node_that_is_away() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn who_has_asked_just_before_a_node_is_away_says_whether_he_waits() {
+    for (insists, answer) in [(true, Ok(())), (false, Err(Errno::HostDown))] {
+        let world = World::new(1);
+        let patience = Patience { insists: Some(Arc::new(move || insists)), ..Patience::default() };
+        world.ask(1, &SOFT).await.unwrap();
+        world.network.node(1).hang(true);
+        // Of a node that has just answered this is believed half a second later.
+        world.set_state(1, MemberState::Dead);
+        tokio::time::sleep(Duration::from_millis(450)).await;
+        let (waited, ()) = tokio::join!(world.ask(1, &patience), async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            world.network.node(1).hang(false);
+            world.set_state(1, MemberState::Alive);
+        });
+        assert_eq!(waited, answer);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_called_dead_for_a_blink_while_it_answers_is_used_on() {
     let world = World::new(1);
     world.ask(1, &SOFT).await.unwrap();

@@ -116,7 +116,7 @@ impl World {
         self.asked.insert(id, operation.clone());
         let caller = Arc::new(Caller::root());
         let ask = Ask::Operation(operation);
-        self.step(Event::Submit(Submission { id, caller, ask, patience }));
+        self.step(Event::Submit(Submission { id, caller, ask, patience, may_insist: false }));
         id
     }
 
