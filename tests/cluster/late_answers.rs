@@ -1,4 +1,4 @@
-//! Answers of a home that arrive late, when the kernel that gets them has been told something newer.
+//! Answers of a home that arrive late, when the kernel that gets them has been told something newer; or never.
 
 use std::time::Duration;
 
@@ -46,5 +46,39 @@ fn a_late_answer_cuts_no_mapping_short() {
         n1.run("sleep 1 && touch /tmp/stop");
         let ended = loader.wait().expect("it is a child");
         assert!(ended.success(), "{operation}: {ended}");
+    }
+}
+
+/// The home has written what a close has brought, and is given up before it can say so: the mount writes it again.
+#[test]
+fn a_lost_answer_to_a_close_makes_a_conflict_only_with_what_others_wrote() {
+    for (meanwhile, left) in
+        [("true", "f:text"), ("echo other >f", "f:other\nf.mfs-conflict-n1-1:text")]
+    {
+        let cluster = Setup::nodes(2).up();
+        let (n1, n2) = (cluster.node(1), cluster.node(2));
+        n2.run("touch /data/f && mkfifo /run/mfs/go-on");
+        n2.kill_daemon();
+        n2.start_failing("applied:Write=hold");
+        eventually("n1 may keep writes back", LONG, || {
+            let held = "exec 3>/mfs/n2/data/f; mfs why /mfs/n2/data/f --json";
+            n1.try_run(held).stdout.contains("behind")
+        });
+        let line = "/bin/echo text >/mfs/n2/data/f 2>/dev/null";
+        let mut writer = n1.command("sh").args(["-c", line]).spawn().expect("it starts");
+        eventually("it is written", LONG, || {
+            n2.run("cat /run/mfs/mfsd.log").contains("fail point applied of")
+        });
+        n1.partition();
+        n2.run("exec 3>/run/mfs/go-on; rm /run/mfs/go-on");
+        assert!(
+            !writer.wait().expect("it is a child").success(),
+            "it is told that the home is away"
+        );
+        n2.run(&format!("cd /data && {meanwhile}"));
+        n1.heal();
+        let synced = n1.try_run("sync /mfs/n2/data/f");
+        assert_eq!(n2.run("cd /data && grep -H . f*"), left);
+        assert!(synced.status.success() || left.contains("conflict"), "{synced:?}");
     }
 }

@@ -6,7 +6,8 @@
 //!
 //! Whatever a session changes is told before it is done, so that it is certain. Of what is changed beside this
 //! daemon only the file's version tells whether it was the data. Of clients that are not writers here (they were
-//! away for long) the version is all there is: it must be the latest that they know.
+//! away for long) the version is all there is: it must be the latest that they know, or the one that they have
+//! returned the lease with (`former`).
 //!
 //! The next daemon is left all that is known (`store`). What was done while there was none it does not know: to
 //! it each file may have been changed, unless it has the latest version that its writer has made. If this one is killed
@@ -17,6 +18,7 @@
 //! Lock order: `Turn`, which is held while a file is written; `Writers::inner`, a leaf, also below those of
 //! `Coherence`.
 
+mod former;
 mod store;
 mod writer;
 
@@ -34,6 +36,7 @@ use mfs::types::{DataVersion, InodeNo, SessionId, Verifier};
 use super::kept;
 use super::session::Owner;
 use super::tree::Anchor;
+use former::Former;
 use store::{RECORDS, Store, WORDS};
 use writer::{File, Known, Others, Writer};
 
@@ -60,6 +63,7 @@ struct Inner {
     /// `None`: nothing is written down, in tests of what does not restart, and where there is no room for it.
     store: Option<Store>,
     free: Vec<usize>,
+    former: Former,
 }
 
 /// Keeps others from changing a file's data while it is looked at and written: shared by those who may write,
@@ -141,7 +145,13 @@ impl Writers {
     /// another one since.
     pub(super) fn returned(&self, session: SessionId, ino: InodeNo, at: Duration) {
         let is_over = |known: &Known| known.session == session && known.at <= at;
-        self.change(ino, |file| file.writers.retain(|writer| !is_over(&writer.known)));
+        let mut over = None;
+        self.change(ino, |file| {
+            over = file.writers.extract_if(.., |writer| is_over(&writer.known)).last()
+        });
+        if let Some(writer) = over {
+            self.inner.lock().former.add(ino, &writer.known);
+        }
     }
 
     /// A session is about to change the data of a file, or nobody knows who. Returns when the writers that came
@@ -205,7 +215,7 @@ impl Writers {
         let mut inner = self.inner.lock();
         let writer = inner.files.get_mut(&ino).and_then(|file| file.find(owner));
         let Some(writer) = writer.map(|writer| &writer.known) else {
-            return Judgement::Look([known; 2]);
+            return Judgement::Look([known, inner.former.left(owner, ino, known).unwrap_or(known)]);
         };
         if known.ctime < writer.since.ctime {
             // It is of an earlier lease.
@@ -423,7 +433,7 @@ impl Inner {
     /// Takes over what is `left`, and writes it down in `store`.
     fn inherit(left: Option<Store>, store: Store) -> Self {
         let free = (0..RECORDS).rev().collect();
-        let mut inner = Self { files: HashMap::new(), store: Some(store), free };
+        let mut inner = Self { store: Some(store), free, ..Self::default() };
         let records = left.iter().flat_map(|left| (0..RECORDS).filter_map(|at| left.record(at)));
         for (ino, mut known) in records {
             known.doubt();

@@ -109,6 +109,20 @@ fn one_copy_takes_what_one_lease_stored() {
 }
 
 #[test]
+fn what_a_writer_alone_has_left_is_its_own_after_the_return() {
+    let look = |versions: [i64; 2]| Judgement::Look(versions.map(version));
+    for (changer, own) in [(1, 2), (2, 1)] {
+        let (writers, a) = writer();
+        writers.change_by(Some(&owner(changer)), INO);
+        writers.wrote(&a, INO, Some(version(2)));
+        writers.returned(session(1), INO, Duration::MAX);
+        assert_eq!(judged(&writers, &a, 1), look([1, own]));
+        assert_eq!(judged(&writers, &a, 0), look([0, 0]), "of an earlier lease");
+        assert_eq!(judged(&writers, &owner(2), 1), look([1, 1]), "of another client");
+    }
+}
+
+#[test]
 fn who_returns_leaves_or_stays_away_is_forgotten() {
     let (writers, a) = writer();
     writers.returned(session(2), INO, Duration::MAX);
