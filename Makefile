@@ -54,8 +54,8 @@ manuals:
 
 demo:
 	@scripts/preflight demo
-	@# As the tests build it: make test goes on from it.
-	scripts/once scripts/build
+	@# Hardly optimised: the demo runs for seconds, and its build for minutes.
+	scripts/build
 	@# Without CRIU the demo shows all but moves.
 	@criu=$$(scripts/criu "$(CURDIR)/target/tools/criu" | sed -n 's/^CRIU: //p'); \
 	    scripts/as-root env $${criu:+"MFS_CRIU=$$criu"} target/debug/mfs demo
