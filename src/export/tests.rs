@@ -251,6 +251,7 @@ fn leases_never_take_the_descriptors_that_opens_need() {
         export.call(&caller, op::Release { open }, opens).unwrap();
     }
     assert_eq!(leases.len(), 50, "there is an end to them, too");
+    assert!(export.tree.budget.taken() < leases.len(), "they are not counted with the opens");
 }
 
 /// The lease keeps the description of an open that has ended; its lock is none of that.
