@@ -13,6 +13,7 @@ mod change;
 mod contents;
 mod deferred;
 mod followed;
+mod handles;
 mod idle;
 mod lent;
 mod memory;
@@ -41,6 +42,7 @@ use mfs::wire::{Leased, MAX_LEASED, Recall, features};
 
 pub use self::change::Changing;
 pub use self::deferred::Deferred;
+use self::handles::HandleRecall;
 pub use self::names::NamedAt;
 use self::node::Outstanding;
 pub use self::node::{Collecting, NodeCache, Reached};
@@ -131,24 +133,6 @@ impl Cache {
     /// Says who finds files whose home names them otherwise by now.
     pub(super) fn find_by(&self, fs: &Arc<MountedFs>) {
         let _ = self.finder.set(Arc::downgrade(fs)); // a mount has one
-    }
-
-    /// The home wants to know of the opens of a file that it was not told of; nor does the kernel read the file by itself
-    /// from then on. Whether that is so already; else it is said over `returns`.
-    fn give_back_opens(&self, key: Key, recall: u64, returns: &Returns) -> bool {
-        let opens = self.opens.get().cloned();
-        let give_back = move |returns: &Returns| {
-            opens.is_none_or(|opens| opens.give_back(key.0, key.1, recall, returns))
-        };
-        let Some(forgone) = self.pages.forgo(key) else { return give_back(returns) };
-        let returns = returns.clone();
-        tokio::spawn(async move {
-            let _ = forgone.await; // dropped: it is over
-            if give_back(&returns) {
-                returns.give_back(recall, vec![(key.1, Leases::HANDLE)]);
-            }
-        });
-        false
     }
 
     fn bring_home(&self, node: NodeId) {
@@ -281,6 +265,7 @@ impl LeaseKeeper for Cache {
         let changed = recall.files.iter().filter(|(_, leases)| leases.contains(Leases::ATTRIBUTES));
         changed.for_each(|(home, _)| self.growing.follow((node, *home)));
         let returns = self.returns.read().get(&node).cloned();
+        let mut handles = returns.clone().map(|way| HandleRecall::new(self, recall.id, way));
         let given_back = recall.files.iter().filter_map(|(ino, leases)| {
             let key = (node, *ino);
             // Without a way back there is no session that anything could be held in.
@@ -293,7 +278,7 @@ impl LeaseKeeper for Cache {
                 };
                 let opens = *leases & Leases::HANDLE;
                 let opens_at_once =
-                    opens.is_empty() || self.give_back_opens(key, recall.id, returns);
+                    opens.is_empty() || handles.as_mut().is_none_or(|all| all.give_back(key));
                 let written = *leases & Leases::WRITE_BEHIND;
                 let written_at_once =
                     written.is_empty() || self.give_back_kept(key, recall.id, returns);

@@ -18,6 +18,7 @@ mod base;
 mod expiry;
 mod file;
 mod telling;
+mod unused;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -35,6 +36,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 pub use self::base::Stored;
 use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
+pub use self::unused::Unused;
 
 /// How many READs of one node's files wait for a lease at a time; those of files that are leased need not
 /// wait, and must not find all of the session's room taken.

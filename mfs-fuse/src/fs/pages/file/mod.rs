@@ -274,6 +274,18 @@ impl FilePages {
         }
     }
 
+    /// The same if its pages go by that, and nothing is under way with them: the caller must work on it then.
+    pub(super) fn forgo_unused(&mut self) -> Option<oneshot::Receiver<()>> {
+        let is_used = self.is_open() || !self.fills.is_empty() || self.worked_on;
+        if is_used || !self.unasked || self.is_leased() {
+            return None;
+        }
+        match self.forgo() {
+            Forgone::Pages(_, is_over) => Some(is_over),
+            Forgone::Nothing | Forgone::Unasked(_) => None,
+        }
+    }
+
     /// All of it is to go, whatever protects it. Whether somebody must begin to work on it, and what is over when it is
     /// gone.
     pub(super) fn empty(&mut self) -> (bool, oneshot::Receiver<()>) {
