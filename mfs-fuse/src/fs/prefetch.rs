@@ -100,10 +100,11 @@ impl MountedFs {
         let (now, entries) = (since_boot(), &listed.entries);
         let (most, mut wanted) = (cache.note_use(now, used.ino), Vec::new());
         let is_of_files = used.kind != FileKind::Directory;
-        let mut cursor = cache.cursor(listed.home).filter(|_| is_of_files).unwrap_or_else(|| {
-            let next = entries.iter().position(|entry| entry.ino == used.ino).unwrap_or(0);
-            Cursor { next, left: entries.len() }
-        });
+        let mut cursor =
+            cache.cursor(now, listed.home).filter(|_| is_of_files).unwrap_or_else(|| {
+                let next = entries.iter().position(|entry| entry.ino == used.ino).unwrap_or(0);
+                Cursor { next, left: entries.len() }
+            });
         while wanted.len() < most
             && cursor.left > 0
             && let Some(entry) = cursor.next.checked_rem(entries.len()).map(|at| &entries[at])
@@ -119,7 +120,7 @@ impl MountedFs {
             }
         }
         if is_of_files {
-            cache.set_cursor(listed.home, cursor);
+            cache.set_cursor(now, listed.home, cursor);
         }
         wanted
     }

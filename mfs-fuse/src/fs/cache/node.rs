@@ -210,6 +210,9 @@ impl NodeCache {
                     lent.push((*ino, inner.lent.take(*ino)));
                     named.extend(inner.names.of(now, *ino).map(|at| (*ino, at.clone())));
                 }
+                if leases.contains(Leases::HANDLE) {
+                    inner.sweep.lose(now, *ino);
+                }
                 if leases.contains(Leases::PLACE) {
                     followed.extend(inner.followed.left(now, *ino).map(|left| (*ino, left)));
                 }

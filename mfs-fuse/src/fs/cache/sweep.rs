@@ -24,6 +24,9 @@ const BATCH: (usize, usize) = (16, 8);
 /// Most that is saved up.
 const MOST_CREDIT: usize = 64;
 
+/// Most that are fetched and not used yet, for a [`PAUSE`] after the home has recalled such a one: it may have no room for more.
+const SHORT_LEAD: usize = 64;
+
 /// A sweep is over when nothing has shown it for so long.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -36,9 +39,12 @@ pub(super) struct Sweep {
     misses: u32,
     credit: usize,
     seen: Duration,
+    /// Until when the lead is short.
+    short_until: Duration,
     /// What has not been used yet, and whether it was missed, not fetched ahead.
     unused: HashMap<InodeNo, bool>,
-    places: HashMap<InodeNo, Cursor>,
+    /// With when they were moved last.
+    places: HashMap<InodeNo, (Cursor, Duration)>,
 }
 
 /// How far the entries of a directory were considered: once round, from the first file that was used there.
@@ -71,7 +77,18 @@ impl Sweep {
         }
         let earned = if was_missed { EARNED.0 } else { EARNED.1 };
         (self.credit, self.seen) = (MOST_CREDIT.min(self.credit + earned), now);
-        if was_missed || self.credit >= BATCH.1 { self.credit.min(BATCH.0) } else { 0 }
+        let lead = if now < self.short_until { SHORT_LEAD } else { usize::MAX };
+        let most = self.credit.min(lead.saturating_sub(self.unused.len()));
+        if was_missed || most >= BATCH.1 { most.min(BATCH.0) } else { 0 }
+    }
+
+    /// The contents of a file are not remembered any more.
+    pub(super) fn lose(&mut self, now: Duration, file: InodeNo) {
+        if self.unused.contains_key(&file) {
+            // Some of them will never be used, and would take the place of those that are.
+            self.unused.clear();
+            self.short_until = now + PAUSE;
+        }
     }
 
     fn spend(&mut self, files: &[InodeNo]) {
@@ -111,18 +128,20 @@ impl NodeCache {
         self.inner.lock().sweep.spend(files);
     }
 
-    /// How far the files of a directory were considered in this sweep.
-    pub(in crate::fs) fn cursor(&self, directory: InodeNo) -> Option<Cursor> {
-        self.inner.lock().sweep.places.get(&directory).copied()
+    /// How far the files of a directory were considered just now. Who comes back to it later and misses one begins anew: they were
+    /// recalled or pushed out.
+    pub(in crate::fs) fn cursor(&self, now: Duration, directory: InodeNo) -> Option<Cursor> {
+        let (cursor, moved) = *self.inner.lock().sweep.places.get(&directory)?;
+        (now.saturating_sub(moved) < PAUSE).then_some(cursor)
     }
 
     /// Notes that.
-    pub(in crate::fs) fn set_cursor(&self, directory: InodeNo, cursor: Cursor) {
+    pub(in crate::fs) fn set_cursor(&self, now: Duration, directory: InodeNo, cursor: Cursor) {
         let places = &mut self.inner.lock().sweep.places;
         if places.len() >= MANY {
             places.clear();
         }
-        places.insert(directory, cursor);
+        places.insert(directory, (cursor, now));
     }
 }
 
@@ -155,6 +174,25 @@ mod tests {
         assert_eq!(read(&mut sweep, PAUSE, 1..=64), (64, 0), "as a program that starts");
         assert_eq!(read(&mut sweep, PAUSE, 65..=1_000).0, 1);
         assert_eq!(read(&mut sweep, 2 * PAUSE, 10_001..=10_064), (64, 0), "after a pause");
+    }
+
+    #[test]
+    fn the_lead_is_short_once_something_was_recalled_unused() {
+        let mut sweep = Sweep::default();
+        read(&mut sweep, PAUSE, 1..=200);
+        assert!(sweep.unused.len() > SHORT_LEAD);
+        sweep.lose(PAUSE, InodeNo::new(201).unwrap());
+        assert_eq!(read(&mut sweep, PAUSE, 1_001..=2_000).0, 1);
+        assert!(sweep.unused.len() <= SHORT_LEAD, "{}", sweep.unused.len());
+    }
+
+    #[test]
+    fn a_directory_that_was_left_is_considered_anew() {
+        let (node, directory) = (NodeCache::default(), InodeNo::FIRST);
+        let at_its_end = Cursor { next: 9, left: 0 };
+        node.set_cursor(PAUSE, directory, at_its_end);
+        assert_eq!(node.cursor(PAUSE + PAUSE / 2, directory), Some(at_its_end));
+        assert_eq!(node.cursor(2 * PAUSE, directory), None);
     }
 
     #[test]
