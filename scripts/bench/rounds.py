@@ -85,6 +85,20 @@ def sweep(directory, inputs):
         yield row, timed(f"find {directory} -type f -print0 | xargs -0 cat >/dev/null")
 
 
+def crowd(directory, inputs):
+    """More files in one directory than a home leases that may have 20,000 descriptors."""
+    top, files = f"{directory}/top", 6000
+    loop = lambda operation: each(f"{inputs}/loops {operation} {top} {files} 4096 1 600")
+    os.mkdir(top)
+    loop("create")
+    cool(directory)
+    yield "read one of 6,000 files as they are listed, client cold", timed(f"find {top} -type f -exec cat {{}} + >/dev/null") / files
+    cool(directory)
+    yield "read one of them at random, client cold", loop("read")
+    yield "read one of them at random again", loop("read")
+    yield "remove one of them", timed(["rm", "-r", top]) / files
+
+
 def large(directory, inputs):
     file, mebibytes = f"{directory}/file", 128
     yield "write 1 MiB in sequence", timed(f"{inputs}/loops fill {file} {mebibytes}") / mebibytes
@@ -95,7 +109,7 @@ def large(directory, inputs):
     os.unlink(file)
 
 
-GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "large": large}
+GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

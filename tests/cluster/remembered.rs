@@ -71,6 +71,31 @@ fn ten_thousand_files_that_nobody_changed_are_looked_at_and_read_again_without_a
     assert!(figures["mfs_server_files_guarded"].as_u64() >= Some(directories * 100), "{figures}");
 }
 
+/// A file that finds no room among the guarded ones takes three requests, and more than half of these would not.
+#[test]
+fn more_files_than_may_be_guarded_take_one_request_each_and_are_never_old() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.kill_daemon();
+    n2.run("ulimit -n 8192; mfsd --detach </dev/null >>/run/mfs/mfsd.log 2>&1 & sleep 0.1");
+    let write = |word: &str| {
+        n2.run(&format!(
+            "for d in $(seq 100); do mkdir -p /srv/d/$d && cd /srv/d/$d
+               for f in $(seq 40); do echo {word} 1<>$f; done; done; touch -a -d tomorrow /srv/d/*/*"
+        ))
+    };
+    write("old");
+    eventually("files are guarded again", LONG, || {
+        n1.try_run("cat /mfs/n2/srv/d/1/1").stdout == "old\n"
+            && n2.daemon_figures()["mfs_server_files_guarded"].as_u64() > Some(0)
+    });
+    assert!(n2.daemon_figures()["mfs_server_files_guarded_limit"].as_u64() < Some(2_000));
+    let sent = requests_of(n1, "/mfs/n2/srv/d", "ls -lR", "cat */*");
+    assert!((3_999..6_000).contains(&sent), "{sent} requests: {}", n1.mount_figures());
+    write("new");
+    assert_eq!(n1.run("cat /mfs/n2/srv/d/*/* | uniq -c | xargs"), "4000 new");
+}
+
 #[test]
 fn what_another_mount_changes_is_seen_at_once() {
     let cluster = Setup::nodes(3).up();

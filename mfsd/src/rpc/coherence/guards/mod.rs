@@ -6,7 +6,9 @@
 //! goes as soon as all have returned it. Pages are kept unguarded where there can be no guard; they are recalled
 //! when a local process is seen to have written.
 
-use std::collections::{HashMap, VecDeque};
+mod order;
+
+use std::collections::HashMap;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
@@ -15,15 +17,9 @@ use mfs::sync::MutexGuard;
 use mfs::telemetry::metrics as m;
 use mfs::types::{InodeNo, Leases, SessionId};
 
+use self::order::Order;
 use super::{Coherence, Inner};
 use crate::rpc::tree::Guard;
-
-/// How many of the oldest are asked back where there are too many.
-const SOME: usize = 64;
-
-/// How long a file is guarded at least, where there is no room for others: longer than it takes to read a large tree. Who
-/// reads one again and again that has more files than there is room for would else never find one guarded.
-const LEAST_KEPT: Duration = Duration::from_secs(60);
 
 /// How long a file system that comes and goes is kept from being unmounted by files of it that nobody has open.
 const MOUNT_KEPT: Duration = Duration::from_secs(10);
@@ -36,8 +32,7 @@ pub(super) struct Guards {
     /// Most of them: each takes a descriptor.
     most: usize,
     files: HashMap<InodeNo, Guarded>,
-    /// Roughly in the order in which they were used, as far as this is told here; some may be gone.
-    order: VecDeque<InodeNo>,
+    order: Order,
     /// How many opens for writing are under way: the kernel would let them wait for a guard, and with them the
     /// threads that they are done on.
     writers: HashMap<InodeNo, usize>,
@@ -52,9 +47,7 @@ struct Guarded {
     awaited: bool,
     /// It is not there for who only keeps pages any more.
     spared: bool,
-    /// It was asked for again since it was looked at last.
-    used: bool,
-    /// When it was guarded, or looked at to make room.
+    /// When it was guarded.
     since: Duration,
 }
 
@@ -74,22 +67,35 @@ impl Coherence {
         ino: InodeNo,
         take: impl FnOnce() -> Option<Guard>,
     ) -> Option<GuardHold<'_>> {
-        let mut inner = self.inner.lock();
+        self.make_room_for(ino);
+        let inner = self.inner.lock();
         if inner.guards.writers.contains_key(&ino) {
             return None;
         }
         if inner.guards.is_full() && !inner.guards.files.contains_key(&ino) {
-            let oldest = inner.guards.oldest(since_boot());
-            for ino in &oldest {
-                inner.guards.enter(*ino).spared = true;
-            }
-            let freed = inner.free_guards(Some(&oldest));
-            drop(inner);
-            drop(freed);
-            self.step(Event::Noticed(oldest.iter().map(|ino| (*ino, Leases::HANDLE)).collect()));
             return None;
         }
         self.guard_in(inner, ino, take)
+    }
+
+    /// Asks others back if this file would be one of the last that there is room for. Nobody waits for them.
+    fn make_room_for(&self, ino: InodeNo) {
+        let mut inner = self.inner.lock();
+        let Guards { most, files, order, writers } = &mut inner.guards;
+        if files.contains_key(&ino) || writers.contains_key(&ino) {
+            return;
+        }
+        let evicted = order.evict(since_boot(), *most);
+        if evicted.is_empty() {
+            return;
+        }
+        for ino in &evicted {
+            inner.guards.enter(*ino).spared = true;
+        }
+        let freed = inner.free_guards(Some(&evicted));
+        drop(inner);
+        drop(freed);
+        self.step(Event::Noticed(evicted.iter().map(|ino| (*ino, Leases::HANDLE)).collect()));
     }
 
     /// As [`Self::guard`], while a reading is answered whose client keeps pages of it.
@@ -115,8 +121,11 @@ impl Coherence {
         if guarded.awaited {
             return None;
         }
-        (guarded.answers, guarded.used) = (guarded.answers + 1, guarded.guard.is_some());
+        guarded.answers += 1;
         let is_guarded = guarded.guard.is_some();
+        if is_guarded {
+            inner.guards.order.use_again(ino);
+        }
         drop(inner);
         // From here on it is let go of in any case.
         let hold = GuardHold { coherence: self, ino };
@@ -233,7 +242,7 @@ impl Inner {
 impl Guards {
     pub(super) fn new(most: usize) -> Self {
         m::SERVER_FILES_GUARDED_LIMIT.set(i64::try_from(most).unwrap_or(i64::MAX));
-        Self { most, files: HashMap::new(), order: VecDeque::new(), writers: HashMap::new() }
+        Self { most, files: HashMap::new(), order: Order::default(), writers: HashMap::new() }
     }
 
     fn is_full(&self) -> bool {
@@ -243,8 +252,9 @@ impl Guards {
     fn enter(&mut self, ino: InodeNo) -> &mut Guarded {
         let Self { files, order, .. } = self;
         files.entry(ino).or_insert_with(|| {
-            order.push_back(ino);
-            Guarded { since: since_boot(), ..Guarded::default() }
+            let since = since_boot();
+            order.enter(since, ino);
+            Guarded { since, ..Guarded::default() }
         })
     }
 
@@ -255,46 +265,8 @@ impl Guards {
         if guarded.answers > 0 || grantor.is_held(ino, needed) {
             return None;
         }
-        let freed = self.files.remove(&ino);
-        // What is gone leaves its place behind.
-        if self.order.len() > 2 * self.files.len() + SOME {
-            let files = &self.files;
-            self.order.retain(|ino| files.contains_key(ino));
-        }
-        freed?.guard
-    }
-
-    /// Some of those that were used longest ago, if that is long ago: who looks at more files than there is room for,
-    /// again and again, shall find some of them guarded. Each that was used since it was looked at last is left out
-    /// once.
-    fn oldest(&mut self, now: Duration) -> Vec<InodeNo> {
-        let mut oldest = Vec::with_capacity(SOME);
-        let is_young = |guarded: &Guarded| now.saturating_sub(guarded.since) < LEAST_KEPT;
-        while oldest.len() < SOME
-            && let Some(ino) = self.order.pop_front()
-        {
-            if self.files.get(&ino).is_some_and(is_young) {
-                self.order.push_front(ino);
-                break;
-            }
-            let was_used =
-                self.files.get_mut(&ino).map(|guarded| std::mem::take(&mut guarded.used));
-            match was_used {
-                Some(true) => self.renew(ino, now),
-                Some(false) if !oldest.contains(&ino) => oldest.push(ino),
-                Some(false) | None => {}
-            }
-        }
-        // They are the youngest now, should they stay.
-        oldest.iter().for_each(|ino| self.renew(*ino, now));
-        oldest
-    }
-
-    fn renew(&mut self, ino: InodeNo, now: Duration) {
-        self.order.push_back(ino);
-        if let Some(guarded) = self.files.get_mut(&ino) {
-            guarded.since = now;
-        }
+        self.order.remove(ino);
+        self.files.remove(&ino)?.guard
     }
 }
 
@@ -349,7 +321,7 @@ mod tests {
 
     fn coherence() -> Arc<Coherence> {
         let patience = Duration::from_secs(1);
-        let terms = Terms { term: patience, patience, files_per_session: 100 };
+        let terms = Terms { term: patience, patience, files_per_session: 10_000 };
         Coherence::new(terms, None, 4, Writers::default(), Unwritten::nowhere(), Consent::nowhere())
     }
 
@@ -423,15 +395,15 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_longest_ago_is_asked_back_where_there_are_too_many() {
+    fn room_is_made_ahead_and_nothing_is_guarded_beyond_it() {
+        const MOST: usize = 1_024;
         let (coherence, count) = (coherence(), Arc::new(AtomicUsize::new(0)));
         let session = SessionId::new(1).expect("not 0");
         let (outbox, mut inbox) = mpsc::unbounded_channel();
         coherence.attach(session, 1, &outbox);
-        let files = std::iter::successors(Some(FILE), |ino| Some(ino.next())).take(SOME + 3);
+        coherence.inner.lock().guards = Guards::new(MOST);
+        let files = std::iter::successors(Some(FILE), |ino| Some(ino.next())).take(MOST + 1);
         let files: Vec<_> = files.collect();
-        let (last, files) = files.split_last().expect("there are some");
-        coherence.inner.lock().guards.most = files.len();
         let open = |ino: InodeNo| {
             let reading = coherence.begin_reading();
             let held = coherence.guard(ino, || take(&count));
@@ -439,20 +411,17 @@ mod tests {
             drop(held);
             granted[0]
         };
-        for ino in files.iter().chain(&files[..2]) {
-            assert_eq!(open(*ino), Leases::HANDLE);
-        }
-        assert_eq!(open(*last), Leases::empty(), "there is no room");
-        assert!(inbox.try_recv().is_err(), "nor is any of them old");
-        for guarded in coherence.inner.lock().guards.files.values_mut() {
-            guarded.since = guarded.since.saturating_sub(LEAST_KEPT);
-        }
-        assert_eq!(open(*last), Leases::empty());
-        assert!(inbox.try_recv().is_ok(), "they are asked back");
-        let handles = files[2..].iter().map(|ino| (*ino, Leases::HANDLE)).collect();
-        coherence.returned(session, ReturnLease { recall: 1, files: handles });
-        assert_eq!(count.load(Ordering::Relaxed), 2, "the first two were used again");
-        assert_eq!(open(*last), Leases::HANDLE);
+        assert!(files[..MOST].iter().all(|ino| open(*ino) == Leases::HANDLE));
+        assert!(inbox.try_recv().is_ok(), "some are asked back");
+        let is_asked = |ino: &&InodeNo| coherence.inner.lock().guards.files[ino].spared;
+        let asked = files[..MOST].iter().filter(is_asked).map(|ino| (*ino, Leases::HANDLE));
+        let asked: Vec<_> = asked.collect();
+        assert_eq!(open(files[MOST]), Leases::empty(), "they are not returned yet");
+        assert_eq!(count.load(Ordering::Relaxed), MOST);
+        let left = MOST - asked.len();
+        coherence.returned(session, ReturnLease { recall: 1, files: asked });
+        assert_eq!(count.load(Ordering::Relaxed), left);
+        assert_eq!(open(files[MOST]), Leases::HANDLE);
     }
 
     #[test]
