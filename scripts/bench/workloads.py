@@ -44,8 +44,9 @@ def meta(place):
     directory, files = f"{place.work}/files", 500 if place.quick else 5000
     list_all = f"ls -l {directory} >/dev/null"
     os.mkdir(directory)
-    # Slow places manage fewer, and go on with those.
-    files = place.loop("create", "create", directory, files, 5)
+    # All of them, however slow a place is: a listing is timed as a whole, and caches hold a smaller directory better.
+    if (made := place.loop("create", "create", directory, files, 60)) < files:
+        raise Failed(f"only {made} of {files} files were made within a minute")
     # Warm is what was looked at before, not what was just made. The kernel asks for the time of access once after each
     # first reading, which ls(1) does not want to know.
     run(f"cat {directory}/* >/dev/null; stat {directory}/* >/dev/null")
