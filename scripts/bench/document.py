@@ -12,6 +12,8 @@ from ratios import REFERENCE, Figures
 # Of these a fsync reaches no disk, so that what they take for one says nothing.
 SYNCS_NOTHING, SYNCED = ["moosefs"], ["write", "overwrite", "overwrite16", "overwrite-synced", "create-synced", "sqlite", "sqlite-wal"]
 OWN = ["dfsa", "remote", "remote-later", "remote-plain"]
+# Shown beside the others, but no network file system.
+WITHOUT_NETWORK = "fuse"
 # Bytes taken out of memory from which on a warm figure is in doubt: a quarter of the smallest large file.
 COOLED = 16 << 20
 
@@ -103,7 +105,7 @@ def operation_table(figures):
 
 def ahead(figures):
     """Workloads in which another network file system is faster than a remote mount, and how fast."""
-    peers = [label for label in figures.samples if label not in [REFERENCE, *OWN]]
+    peers = [label for label in figures.samples if label not in [REFERENCE, WITHOUT_NETWORK, *OWN]]
     for key in figures.keys:
         own = figures.slower("remote", key)
         others = {label: figures.slower(label, key) for label in peers if not (label in SYNCS_NOTHING and key in SYNCED)}

@@ -1,6 +1,8 @@
 """Other network file systems, where they are installed: n1 serves from the store of the local file system, n2 mounts. Each with the options that a careful administrator
-sets, and nothing that gives up what it promises."""
+sets, and nothing that gives up what it promises. And FUSE without any network, which tells what all of them pay the kernel."""
 import shutil
+import uuid
+from pathlib import Path
 
 from stage import Column, patience
 
@@ -21,6 +23,24 @@ GLUSTER = {"features.cache-invalidation": "on", "features.cache-invalidation-tim
     "performance.md-cache-timeout": "600", "performance.stat-prefetch": "on", "network.inode-lru-limit": "200000", "performance.parallel-readdir": "on",
     "performance.io-thread-count": "16", "client.event-threads": "4", "server.event-threads": "4"}
 
+# One daemon of each kind and one copy, as the others have; without keys, since nothing is encrypted either.
+CEPH = """
+[global]
+fsid = {cluster}
+mon_host = {address}
+auth_cluster_required = none
+auth_service_required = none
+auth_client_required = none
+mon_data = /data/ceph/mon
+osd_data = /data/ceph/osd
+osd_pool_default_size = 1
+osd_memory_target = 1536M
+bluestore_block_size = 4G
+"""
+
+# Where Debian's libfuse3-dev has it.
+PASSTHROUGH = Path("/usr/share/doc/libfuse3-dev/examples/passthrough_ll.c")
+
 
 def need(*programs):
     missing = [program for program in programs if not shutil.which(program, path="/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")]
@@ -28,12 +48,12 @@ def need(*programs):
         raise RuntimeError(f"not installed: {' '.join(missing)}")
 
 
-def mount(lab, label, title, command):
+def mount(lab, label, title, command, node="n2"):
     """A column whose client `command` mounts at /run/mnt-LABEL."""
     point = f"/run/mnt-{label}"
     line = f"{command} && until mountpoint -q {point}; do sleep 0.05; done"
-    lab.on("n2", "sh", "-c", f"mkdir -p {point} && {line}", timeout=30)
-    return Column(label, title, lab, "n2", f"{point}/bench", f"umount {point} && {line}")
+    lab.on(node, "sh", "-c", f"mkdir -p {point} && {line}", timeout=30)
+    return Column(label, title, lab, node, f"{point}/bench", f"umount {point} && {line}")
 
 
 def sshfs(lab):
@@ -77,6 +97,33 @@ def moosefs(lab):
     return column
 
 
+def ceph(lab):
+    need("ceph", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-fuse", "monmaptool")
+    cluster, disk, address = uuid.uuid4(), uuid.uuid4(), lab.on("n2", "getent", "ahostsv4", "n1").split()[0]
+    for node in ["n1", "n2"]:
+        lab.on(node, "sh", "-c", "mkdir -p /etc/ceph /run/ceph /var/log/ceph && cat >/etc/ceph/ceph.conf", input=CEPH.format(cluster=cluster, address=address))
+    lab.on("n1", "sh", "-ec", f"""
+        mkdir -p /data/ceph/mon /data/ceph/osd
+        monmaptool --create --fsid {cluster} --addv n1 v2:{address}:3300 /run/ceph/monmap
+        ceph-mon -i n1 --mkfs --monmap /run/ceph/monmap; ceph-mon -i n1
+        osd=$(ceph osd new {disk}); ceph-osd -i $osd --mkfs --osd-uuid {disk}; ceph-osd -i $osd
+        ceph osd pool create names; ceph osd pool create contents; ceph fs new bench names contents; ceph-mds -i n1""", timeout=120)
+    if not patience(lambda: "up:active" in lab.on("n1", "ceph", "mds", "stat", timeout=30), 60):
+        raise RuntimeError("ceph-mds does not become active")
+    return mount(lab, "ceph", "CephFS by ceph-fuse, one copy, not encrypted; its servers have caches of their own, which stay in cold rows",
+        "ceph-fuse /run/mnt-ceph")
+
+
+def fuse(lab):
+    need("pkg-config")
+    if not PASSTHROUGH.exists():
+        raise RuntimeError(f"not installed: {PASSTHROUGH}")
+    lab.on("n1", "sh", "-c", f"mkdir -p /data/fuse && cc -O2 -o /usr/local/bin/passthrough_ll {PASSTHROUGH} $(pkg-config --cflags --libs fuse3)")
+    # It has a descriptor for each file that the kernel knows.
+    return mount(lab, "fuse", "FUSE alone, without a network: libfuse's example passthrough_ll, caches of a second",
+        "ulimit -n $(ulimit -Hn) && passthrough_ll -o source=/data/fuse,cache=auto /run/mnt-fuse", "n1")
+
+
 def lab_fails(lab, *words):
     try:
         lab.on("n1", *words)
@@ -85,4 +132,4 @@ def lab_fails(lab, *words):
         return True
 
 
-KINDS = {"sshfs": sshfs, "gluster": gluster, "moosefs": moosefs}
+KINDS = {"sshfs": sshfs, "gluster": gluster, "moosefs": moosefs, "ceph": ceph, "fuse": fuse}

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from apart import STORE
 
 HERE = Path(__file__).resolve().parent
-GIGABYTES = 8
+GIGABYTES = 10
 # mfs frees what is removed at once; the servers of other file systems take their time.
 OWN_GIGABYTES = 2
 # For the caches of clients and servers.

@@ -76,18 +76,18 @@ def tree(place):
     top = f"{place.work}/tree"
     cat = f"find {top} -type f -print0 | xargs -0 cat >/dev/null"
     os.mkdir(top)
-    place.timed("untar", ["tar", "xf", f"{place.inputs}/tree{'-small' if place.quick else ''}.tar", "-C", top], 90)
+    place.timed("untar", ["tar", "xf", f"{place.inputs}/tree{'-small' if place.quick else ''}.tar", "-C", top], 180)
     if place.cool_all():
-        place.timed("cat-cold", cat, 60)
+        place.timed("cat-cold", cat, 120)
     else:
         run(cat)
-    place.timed("cat-warm", cat, 30)
+    place.timed("cat-warm", cat, 120)
     if place.cool_all():
         place.timed("du-cold", ["du", "-s", top], 30)
     else:
         run(["du", "-s", top])
     place.timed("du-warm", ["du", "-s", top], 30)
-    place.timed("rm", ["rm", "-rf", top], 60)
+    place.timed("rm", ["rm", "-rf", top], 120)
 
 
 def git(place):
