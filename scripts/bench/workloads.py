@@ -15,7 +15,7 @@ def io(place):
     if place.cool_all():
         place.fio("read-cold", file, "read", size, 12, "--bs=1m")
     else:
-        run(["cat", file])
+        run(f"cat {file} >/dev/null")
     place.fio("read-warm", file, "read", size, 8, "--bs=1m")
     if place.cool_client():
         place.fio("read-fresh", file, "read", size, 10, "--bs=1m")
@@ -32,7 +32,7 @@ def rand(place):
             place.fio(f"{key}-cold", file, "randread", size, seconds, *threads)
         if place.cool_client():
             place.fio(f"{key}-fresh", file, "randread", size, seconds, *threads)
-    run(["cat", file])
+    run(f"cat {file} >/dev/null")
     place.fio("random-warm", file, "randread", "256m", seconds, *one)
     place.fio("random16-warm", file, "randread", "16m", seconds, *many)
     place.fio("overwrite", file, "randwrite", "256m", seconds + 1, "--io_size=32m", "--end_fsync=1", *one)
@@ -60,6 +60,8 @@ def meta(place):
         place.timed("ls-cold", list_all, 20)
     if place.cool_client():
         place.timed("ls-fresh", list_all, 20)
+    else:
+        run(list_all)
     place.timed("ls-warm", list_all, 20)
     if place.cool_client():
         place.loop("stat-fresh", "stat", directory, files, 3)
