@@ -94,6 +94,14 @@ def goal_table(figures):
     return table(["group", "remote", "goal", "reached", "dfsa", "goal", "reached", *peers], rows)
 
 
+def runs_lines(figures):
+    """Whether the machine was the same all the time."""
+    others = [label for label in figures.samples if label != REFERENCE]
+    rows = [[str(number), *(factor(run.mean(label)) for label in others)] for number, run in enumerate(figures.apart(), 1)]
+    return ["## Run by run", "", "The mean of all workloads, where a file system had the time for all. The programs are the same in each run: where runs differ much, "
+        "medians below that rest on different runs do not compare.", "", *table(["run", *others], rows)]
+
+
 def operation_table(figures):
     rows = []
     for key, goal in OPERATION_GOALS.items():
@@ -180,6 +188,7 @@ def write(found):
         "2 takes twice as long. *Cold* is without any caches, *client cold* with a client that was just mounted and a server that remembers; what it is compared with is the local file system at its warmest.", "",
         *(f"* **{label}**: {title}" for label, title in found["columns"].items()), "",
         *(["Not measured:", "", *missing, ""] if missing else []),
+        *([] if once else runs_lines(figures)),
         "## Goals", "", *goal_table(figures), *operation_table(figures),
         "Rows in which another network file system is faster than a remote mount; in bold if even the slowest of its runs is faster than the mount's best:", "", *behind, "",
         *bounds_lines(figures, found["bounds"]),

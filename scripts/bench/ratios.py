@@ -1,4 +1,5 @@
 """Figures from samples: what one column took against another."""
+import copy
 import statistics
 
 from bounds import medians
@@ -57,6 +58,15 @@ class Figures:
         """On how many a figure rests."""
         counts = {len(samples) for own in self.samples.values() for samples in own.values()} or {0}
         return " to ".join(str(count) for count in sorted({min(counts), max(counts)}))
+
+    def apart(self):
+        """The figures of each run alone. A column that has left out workloads in a run has none there: its mean would be of other rows."""
+        most = max((len(samples) for own in self.samples.values() for samples in own.values()), default=0)
+        for number in range(most):
+            run = copy.copy(self)
+            is_whole = lambda own: all(len(samples) > number for samples in own.values())
+            run.samples = {label: {key: [samples[number]] for key, samples in own.items()} for label, own in self.samples.items() if is_whole(own)}
+            yield run
 
     def groups(self):
         return [group for group in GROUPS if any(WORKLOADS[key].group == group for key in self.keys)]
