@@ -71,7 +71,7 @@ fn make_hostile(node: Node<'_>) {
     node.run(&format!("cat >/forger.py <<'EOF'\n{FORGER}\nEOF"));
     node.run(&format!(
         "printf '%s\\n' '#!/bin/sh -p' 'test \"$1\" = dump || exec {real} \"$@\"' \
-         '{real} \"$@\" && python3 /forger.py \"$@\" 2>/forger.log' >{other} && chmod 755 {other} && : >/change.py"
+         '{real} \"$@\" && python3 /forger.py \"$@\" 2>/run/mfs/forger.log' >{other} && chmod 755 {other} && : >/change.py"
     ));
     node.kill_daemon();
     node.start_with_criu(&other);
@@ -152,7 +152,7 @@ fn root_does_nothing_for_foreign_images_that_their_user_could_not() {
     for (change, why) in cases {
         forge(&cluster, &change);
         let refused = job.n1.refused(&format!("timeout 60 mfs migrate {} n3", job.id));
-        let forged = cluster.node(2).run("cat /forger.log");
+        let forged = cluster.node(2).run("cat /run/mfs/forger.log");
         assert_eq!(forged, "", "{change}");
         assert!(
             refused.contains("runs on where it was") && refused.contains(why),
@@ -212,7 +212,7 @@ for served, place in zip(sockets, places):
             inside(socket, 13, lambda rights: put(rights, 1, 0o140666))))",
     );
     job.migrate("n3");
-    assert_eq!(cluster.node(2).run("cat /forger.log"), "");
+    assert_eq!(cluster.node(2).run("cat /run/mfs/forger.log"), "");
     let output = job.end();
     assert_eq!(text(&output.stdout), "1000 0o700\n1000 0o755", "{}", text(&output.stderr));
 }
@@ -232,7 +232,7 @@ fn a_removed_file_is_made_anew_with_the_rights_of_its_owner_alone() {
     assert!(refused.contains("a removed file open that gives the rights of"), "{refused}");
     forge(&cluster, &mode("0o100777"));
     job.migrate("n3");
-    assert_eq!(cluster.node(2).run("cat /forger.log"), "");
+    assert_eq!(cluster.node(2).run("cat /run/mfs/forger.log"), "");
     let output = job.end();
     assert_eq!(text(&output.stdout), "700", "{}", text(&output.stderr));
 }
@@ -240,8 +240,11 @@ fn a_removed_file_is_made_anew_with_the_rights_of_its_owner_alone() {
 #[test]
 fn foreign_images_raise_no_priority_and_no_limit() {
     let cluster = Setup::nodes(3).up();
+    // Each sleep is a zombie for a moment, whose image has no thread and no limits. One that stays is met by every move.
     let line = "
-        echo >/data/ready; while ! test -e /data/enough; do sleep 0.05; done
+        python3 -c 'import os, signal; os.fork() and signal.pause()' &
+        until ps -o stat= --ppid $! | grep -q Z; do sleep 0.05; done
+        echo >/data/ready; while ! test -e /data/enough; do sleep 0.05; done; kill $!
         nice; cut -d' ' -f41 /proc/self/stat; ulimit -Hn; cat /proc/self/oom_score_adj /proc/self/loginuid";
     let job = begin(&cluster, line);
     forge(
@@ -249,6 +252,7 @@ fn foreign_images_raise_no_priority_and_no_limit() {
         "def limits(all):
     for field in all: field[2] = build([[1, 0, 2**64 - 1], [2, 0, 2**64 - 1]])
 def process(core):
+    if get(core, 5) is None: return
     inside(core, 3, lambda task: (inside(task, 8, limits), put(task, 14, 2**64 - 500), put(task, 13, 0)))
     inside(core, 5, lambda thread: (put(thread, 3, 39), put(thread, 4, 1), put(thread, 5, 50)))
 edit('core-*', process)",
