@@ -96,10 +96,12 @@ def goal_table(figures):
 
 def runs_lines(figures):
     """Whether the machine was the same all the time."""
-    others = [label for label in figures.samples if label != REFERENCE]
-    rows = [[str(number), *(factor(run.mean(label)) for label in others)] for number, run in enumerate(figures.apart(), 1)]
+    def cell(run, label):
+        return f"{factor(run.mean(label))} ({run.stolen(label):.0%})" if label in run.samples else "-"
+    rows = [[str(number), *(cell(run, label) for label in figures.samples)] for number, run in enumerate(figures.apart(), 1)]
     return ["## Run by run", "", "The mean of all workloads, where a file system had the time for all. The programs are the same in each run: where runs differ much, "
-        "medians below that rest on different runs do not compare.", "", *table(["run", *others], rows)]
+        "medians below that rest on different runs do not compare. In brackets is steal time: how much of the processor time that a virtual machine wanted its host did not give.", "",
+        *table(["run", *figures.samples], rows)]
 
 
 def operation_table(figures):

@@ -39,6 +39,13 @@ def reclaimed_bytes():
         return sum(int(line.split()[1]) for line in counters if line.startswith("pgsteal_file ")) * os.sysconf("SC_PAGE_SIZE")
 
 
+def processor_ticks():
+    """Of all processors: those that the host of a virtual machine has stolen from it, and those that it has used (proc_stat(5))."""
+    with open("/proc/stat") as counters:
+        user, nice, system, _idle, _waiting, interrupts, soft_interrupts, stolen = map(int, counters.readline().split()[1:9])
+    return stolen, user + nice + system + interrupts + soft_interrupts
+
+
 def messages_of(stats):
     """From what `mfs stats --json` says: messages of the mount by operation, and under "kernel" what the kernel asked of it."""
     found = next(mount["metrics"] for mount in json.loads(stats)["mounts"] if mount["mountpoint"] == "/mfs")
@@ -86,10 +93,12 @@ class Place:
         """Takes the time and the costs of what is done meanwhile. `sample["done"]`, the operations, may be set, and with
         it `seconds`, if something in it took them better."""
         sample = {"key": key, "done": 1}
-        counters, meters, began = self._counters(), [processor_seconds(meter) for meter in self.meters], time.monotonic()
+        counters, ticks = self._counters(), processor_ticks()
+        meters, began = [processor_seconds(meter) for meter in self.meters], time.monotonic()
         yield sample
         sample.setdefault("seconds", time.monotonic() - began)
         sample["processor"] = [processor_seconds(meter) - before for meter, before in zip(self.meters, meters)]
+        sample["stolen"], sample["used"] = (now - before for now, before in zip(processor_ticks(), ticks))
         after = self._counters()
         sample["messages"] = {name: after[name] - counters.get(name, 0) for name in after} if self.counts else None
         # Since the end of the measurement before: what was read then may have gone in between.

@@ -8,6 +8,12 @@ from catalogue import GROUPS, WORKLOADS
 REFERENCE = "native"
 
 
+def stolen_share(samples):
+    """Of the processor time that the machine wanted during these samples, what its host did not give it: 0 to 1."""
+    stolen, used = (sum(sample[kind] for sample in samples) for kind in ["stolen", "used"])
+    return stolen / max(stolen + used, 1)
+
+
 class Figures:
     """The samples of one run of the harness, by column and workload."""
 
@@ -53,6 +59,10 @@ class Figures:
         sent = self.messages(label, key) or {}
         asked = sent.pop("kernel", 0)
         return (sum(sent.values()) * self.prices["round trip"] + asked * self.prices["crossing"]) / 1e6
+
+    def stolen(self, label):
+        """The stolen share of processor time in all workloads of a column."""
+        return stolen_share([sample for samples in self.samples[label].values() for sample in samples])
 
     def runs(self):
         """On how many a figure rests."""
