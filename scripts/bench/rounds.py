@@ -1,11 +1,15 @@
 """One short round of scripts/bench-pairs, inside a node. A group gives its rows with their microseconds; what it leaves in its directory, the next round finds."""
 import json
 import os
+import random
 import sys
 import time
 
 from place import run
 from stage import MOUNT_AGAIN
+
+# Empty files that a group finds in its directory. The home makes them beside /mfs, which is faster.
+FILES_BEFORE = {"huge": 400_000}
 
 
 def each(command):
@@ -109,7 +113,21 @@ def large(directory, inputs):
     os.unlink(file)
 
 
-GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large}
+def huge(directory, _inputs):
+    """More files in one directory than a home watches, so that each that is asked for evicts another."""
+    if not os.path.exists(f"{directory}/listed"):
+        os.mkdir(f"{directory}/listed")
+        os.listdir(directory)
+    taken = []
+    for number in random.sample(range(FILES_BEFORE["huge"]), 2000):
+        began = time.monotonic()
+        os.stat(f"{directory}/f{number:06}")
+        taken.append((time.monotonic() - began) * 1e6)
+    yield "stat one of 400,000 files", sum(taken) / len(taken)
+    yield "the tenth slowest of 2,000 of them", sorted(taken)[-10]
+
+
+GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -60,7 +60,7 @@ def make_store(place, touched=False, gigabytes=GIGABYTES, files=None):
         os.unlink(image)
 
 
-def make_labs(programs, wanted, touched):
+def make_labs(programs, wanted, touched, files=None):
     """Laboratories by name, from their options. Each has a store of its own: mfsd hears of every change of a file system whose files a mount remembers
     (fanotify(7)), which takes time from whoever else works there."""
     sizes = {name: GIGABYTES if name == WITHOUT_MFS else OWN_GIGABYTES for name in wanted}
@@ -69,7 +69,7 @@ def make_labs(programs, wanted, touched):
     room = min(available - (SPARE_GIGABYTES << 30), shutil.disk_usage("/dev/shm").free)
     touched = touched and room > sum(sizes.values()) << 30
     for name, gigabytes in sizes.items():
-        make_store(STORE / name, touched, gigabytes)
+        make_store(STORE / name, touched, gigabytes, files)
     return {name: Lab(programs, STORE / name, name, *options) for name, options in wanted.items()}
 
 

@@ -7,6 +7,7 @@
 //!
 //! Moments are counted, not measured: one begins with each mark and each reading.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,8 @@ pub(super) struct Marks {
     /// Most files.
     most: usize,
     leaving: Leaving,
+    /// The files that make room next, the oldest last, with their `used` when they were chosen.
+    candidates: Vec<(u64, InodeNo)>,
     /// How many shares of the files were given.
     turn: u64,
 }
@@ -93,6 +96,7 @@ impl Marks {
             files: HashMap::new(),
             most,
             leaving: Leaving::default(),
+            candidates: Vec::new(),
             turn: 0,
         }
     }
@@ -213,16 +217,35 @@ impl Marks {
         if count == 0 || is_awaited {
             return Vec::new();
         }
-        let mut files: Vec<_> = files.iter_mut().collect();
-        files.select_nth_unstable_by_key(count - 1, |(_, mark)| mark.used);
-        let renew = |(ino, mark): (&InodeNo, &mut FileMark)| {
-            mark.used = self.now;
-            *ino
-        };
-        let files: Vec<_> = files.into_iter().take(count).map(renew).collect();
-        *leaving =
-            Leaving { files: files.clone(), count, used: self.now, until: Some(now + PATIENCE) };
+        let mut files = self.renew_candidates(count);
+        if files.is_empty() {
+            self.choose_candidates(count);
+            files = self.renew_candidates(count);
+        }
+        let (count, until) = (files.len(), Some(now + PATIENCE));
+        self.leaving = Leaving { files: files.clone(), count, used: self.now, until };
         files
+    }
+
+    /// Makes up to so many candidates the youngest files. Those that were asked for since they were chosen are passed over.
+    fn renew_candidates(&mut self, count: usize) -> Vec<InodeNo> {
+        let renew = |(used, ino)| {
+            self.files.get_mut(&ino).filter(|mark| mark.used == used)?.used = self.now;
+            Some(ino)
+        };
+        std::iter::from_fn(|| self.candidates.pop()).filter_map(renew).take(count).collect()
+    }
+
+    /// Looks through all files for the oldest, at least so many. Every reading waits meanwhile, so it takes a fixed part of
+    /// them: then an eviction costs the same however many files there are.
+    fn choose_candidates(&mut self, least: usize) {
+        let mut all: Vec<_> = self.files.iter().map(|(ino, mark)| (mark.used, *ino)).collect();
+        let count = least.max(all.len() / RESERVE);
+        if count < all.len() {
+            all.select_nth_unstable_by_key(count, |(used, _)| *used);
+        }
+        self.candidates.extend(all.into_iter().take(count));
+        self.candidates.sort_unstable_by_key(|(used, _)| Reverse(*used));
     }
 
     /// Forgets the mark of a file, unless a reading has used it since it was idle.
@@ -245,6 +268,7 @@ impl Marks {
     pub(super) fn forget(&mut self) {
         self.file_systems.clear();
         self.files.clear();
+        self.candidates.clear();
     }
 
     /// The marks of all file systems are taken away.
@@ -255,6 +279,7 @@ impl Marks {
     /// Frees the room of the marks that are gone.
     pub(super) fn shrink(&mut self) {
         self.files.shrink_to_fit();
+        self.candidates = Vec::new();
     }
 
     fn oldest_reading(&self) -> u64 {
@@ -313,6 +338,27 @@ mod tests {
         assert_eq!(marks.evict(later), [], "there is room");
         marks.add_file(ino(9), file(), marks.now());
         assert_eq!(marks.evict(later), [ino(4)], "at once, since the one before has gone");
+    }
+
+    #[test]
+    fn one_search_finds_the_files_for_many_evictions() {
+        let (mut marks, now) = (Marks::new(800), clock::now());
+        let (mut evicted, mut searches) = (Vec::new(), 0);
+        for number in 1..=1_000 {
+            let began = marks.begin();
+            marks.add_file(ino(number), file(), began);
+            if number == 705 {
+                // It is a candidate by now.
+                marks.use_file(ino(10), began);
+            }
+            marks.end(began);
+            let before = marks.candidates.len();
+            evicted.extend(marks.evict(now));
+            searches += usize::from(number > 700 && marks.candidates.len() >= before);
+            assert!(marks.idle_leaving().iter().all(|idle| marks.remove_idle(idle)));
+        }
+        assert!(evicted.into_iter().eq((1..=301).filter(|number| *number != 10).map(ino)));
+        assert_eq!(searches, 4);
     }
 
     #[test]
