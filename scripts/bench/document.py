@@ -141,7 +141,8 @@ def cooled(found, keys):
 
 def machine():
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 1e9
-    return f"{os.cpu_count()} processors, {memory:.0f} GB of memory, Linux {platform.release().split('-')[0]}"
+    models = [line.partition(":")[2].strip() for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")]
+    return f"{os.cpu_count()} processors ({models[0] if models else platform.machine()}), {memory:.0f} GB of memory, Linux {platform.release().split('-')[0]}"
 
 
 def stream_table(figures):

@@ -3,13 +3,15 @@ import json
 import os
 import random
 import sys
+import tempfile
 import time
 
+import growth
 from place import run
 from stage import MOUNT_AGAIN
 
 # Empty files that a group finds in its directory. The home makes them beside /mfs, which is faster.
-FILES_BEFORE = {"huge": 400_000}
+FILES_BEFORE = {"huge": 400_000, "listed": 80_000}
 
 
 def each(command):
@@ -76,6 +78,8 @@ def many(directory, inputs):
     for row, operation in [("stat one of 5,000 files, client cold", "stat"), ("read one of them, client cold", "read")]:
         cool(directory)
         yield row, loop(operation)
+    cool(directory)
+    yield "stat one of them by 16 threads, client cold", each(f"{inputs}/loops stat {directory} {files} 4096 16 600")
     for row, command in [("du", "du -s"), ("ls -l", "ls -l")]:
         cool(directory)
         yield f"{row} of them, client cold", timed(f"{command} {directory} >/dev/null")
@@ -127,7 +131,23 @@ def huge(directory, _inputs):
     yield "the tenth slowest of 2,000 of them", sorted(taken)[-10]
 
 
-GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge}
+def listed(directory, _inputs):
+    cool(directory)
+    os.listdir(directory)
+    # The kernel lists by itself for one open at a time.
+    with os.scandir(directory):
+        yield "list 80,000 remembered files", timed(f"ls -f {directory} >/dev/null")
+
+
+def things(directory, _inputs):
+    growth.allow_descriptors()
+    for group, count in [(growth.opens, 4000), (growth.locks, 800), (growth.waiters, 500)]:
+        os.chdir(tempfile.mkdtemp(dir=directory))
+        yield from ((f"{row} ({count:,})", taken) for row, taken in group(count))
+
+
+GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
+    "listed": listed, "things": things}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
