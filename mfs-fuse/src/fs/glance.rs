@@ -89,7 +89,10 @@ impl MountedFs {
     pub fn release_at_once(&self, leaving: &Leaving) -> bool {
         let Some(open) = leaving.as_open() else { return false };
         match (&open.backing, open.number()) {
-            (Backing::Local(local), Some(number)) => local.release_at_once(number),
+            (Backing::Local(local), Some(number)) if local.release_at_once(number) => {
+                self.lock_waiters.wake(open.ino);
+                true
+            }
             _ => false,
         }
     }

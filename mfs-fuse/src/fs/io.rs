@@ -361,6 +361,7 @@ impl MountedFs {
                 self.tell_others(fh, &handle, errno);
                 self.conflicts.owe((open.node, open.home), vec![fh], errno);
             }
+            self.lock_waiters.wake(open.ino);
         }
         let file = (open.node, open.home);
         // Who has inherited the file, and ends, does not listen.
@@ -414,6 +415,7 @@ impl MountedFs {
                 tracing::debug!(%error, node = %open.node.short(), "an open could not be released");
             }
         }
+        self.lock_waiters.wake(open.ino);
     }
 
     /// Allocates or frees space.

@@ -17,7 +17,8 @@ use super::handle_map::{Fh, OpenFile};
 use super::process::Asker;
 use super::write_behind::attr_in;
 
-/// Between two attempts: an interrupted caller waits this long at most, and a lock is found free as late.
+/// Between two attempts: an interrupted caller waits this long at most, and a lock that was not given back through this mount
+/// is found free as late.
 const SLICE: Duration = Duration::from_millis(20);
 
 /// How long a lock that was refused is given for the opens that were closed before: the kernel hands them
@@ -96,9 +97,14 @@ impl MountedFs {
         // Who may be about to be restored does not wait before that is known.
         let (mut waits, mut taking) = (wait && !asker.is_apart(), taking);
         // A server waits by itself, the export never does.
+        let waiter = self.lock_waiters.add(open.ino);
         loop {
             let ask = op::SetLock { open: number, owner, family, kind, range, wait: waits, taking };
             let answer = self.ask_for_lock(open, &origin, ask).await;
+            if answer.is_ok() && kind != LockKind::Exclusive {
+                // Beside a shared one the next may get his, too.
+                self.lock_waiters.wake(open.ino);
+            }
             if answer == Err(Errno::Again) && kind != LockKind::Unlock {
                 if taking.parked.is_some() {
                     return Err(Errno::NoLck);
@@ -118,7 +124,7 @@ impl MountedFs {
                     if asker.is_interrupted() {
                         return Err(Errno::Intr);
                     }
-                    tokio::time::sleep(SLICE).await;
+                    let _ = tokio::time::timeout(SLICE, waiter.woken()).await; // either way it is time to try
                 }
                 Ok(()) if kind != LockKind::Unlock => {
                     // What was read before is not what the last holder has left.

@@ -36,6 +36,7 @@ pub mod later;
 mod listing;
 pub mod local;
 mod lock;
+mod lock_waiters;
 mod lockers;
 mod missed;
 mod moved;
@@ -95,6 +96,7 @@ use self::handle_map::HandleMap;
 use self::home_open::Openings;
 use self::inode_map::{InodeMap, Subject};
 use self::later::UnmadeFiles;
+use self::lock_waiters::LockWaiters;
 use self::missed::Misses;
 use self::moved::Moves;
 use self::nodes::Nodes;
@@ -126,6 +128,7 @@ pub struct MountedFs {
     openings: Openings,
     unmade: UnmadeFiles,
     flights: Flights,
+    lock_waiters: LockWaiters,
     prefetches: Prefetches,
     preloads: Preloads,
     priming: Priming,
@@ -212,6 +215,7 @@ impl MountedFs {
             openings: Openings::default(),
             unmade: UnmadeFiles::default(),
             flights: Flights::default(),
+            lock_waiters: LockWaiters::default(),
             prefetches: Prefetches::default(),
             preloads: Preloads::default(),
             priming: Priming::default(),

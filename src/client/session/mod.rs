@@ -50,6 +50,9 @@ pub use crate::wire::Purpose as Lane;
 /// It bounds how long the server keeps a request of a client that is gone.
 pub const LOCK_WAIT: Duration = Duration::from_secs(10);
 
+/// The same where nearly as many wait there as may: those who queue here may want another lock, which is free by now.
+const CROWDED_LOCK_WAIT: Duration = Duration::from_millis(500);
+
 /// How long the server may take to open one file again, or to give one lock back. Nothing else goes on
 /// meanwhile, so one file that hangs must not hold up the rest for ever.
 pub const RECLAIM_PATIENCE: Duration = Duration::from_secs(20);

@@ -34,6 +34,8 @@ impl Class {
     /// The class in which callers' operations of this kind queue.
     pub(super) fn of(operation: &Operation) -> Self {
         match operation {
+            // F_SETLKW and flock(2) say that they would wait for this, too.
+            Operation::SetLock(SetLock { kind: LockKind::Unlock, .. }) => Self::Control,
             Operation::SetLock(SetLock { wait: true, .. }) => Self::LockWait,
             Operation::Read(Read { pages: true, .. })
             | Operation::Write(Write { pages: true, .. } | Write { known: Some(_), .. }) => {
@@ -169,6 +171,7 @@ mod tests {
         assert_eq!(Class::of(&lock(LockKind::Exclusive, true)), Class::LockWait);
         assert_eq!(Class::of(&lock(LockKind::Exclusive, false)), Class::Control);
         assert_eq!(Class::of(&lock(LockKind::Unlock, false)), Class::Control);
+        assert_eq!(Class::of(&lock(LockKind::Unlock, true)), Class::Control);
     }
 
     #[test]

@@ -6,7 +6,9 @@ use std::time::Instant;
 use super::nature::{self, Class};
 use super::opens::OpenState;
 use super::requests::{Role, Sent};
-use super::{Action, Ask, LOCK_WAIT, RECLAIM_PATIENCE, RELOCK_WAIT, Session, State};
+use super::{
+    Action, Ask, CROWDED_LOCK_WAIT, LOCK_WAIT, RECLAIM_PATIENCE, RELOCK_WAIT, Session, State,
+};
 use crate::client::Answered;
 use crate::net::Deadline;
 use crate::types::op::{Operation, Outcome};
@@ -109,7 +111,9 @@ impl Session {
         }
         let Some(item) = self.requests.get(id) else { return };
         let (Ask::Operation(operation), Some(sent)) = (&item.ask, item.sent) else { return };
+        let is_crowded = |class| 4 * self.requests.in_flight(class) > 3 * self.limit(class);
         let deadline = match (item.class, operation) {
+            (Class::LockWait, _) if is_crowded(Class::LockWait) => Some(CROWDED_LOCK_WAIT),
             (Class::LockWait, _) => Some(LOCK_WAIT),
             (Class::Reclaim, Operation::SetLock(_)) => Some(RELOCK_WAIT),
             _ => item.deadline().remaining(now),

@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use super::model::{PATIENCE, World, file, proof};
 use crate::client::session::released::LINGER;
-use crate::client::session::{Event, LOCK_WAIT, Lane, Note, RECLAIM_PATIENCE, RELOCK_WAIT};
+use crate::client::session::{
+    CROWDED_LOCK_WAIT, Event, LOCK_WAIT, Lane, Note, RECLAIM_PATIENCE, RELOCK_WAIT,
+};
 use crate::types::op::{
     Flush, LockFamily, LockKind, LockRange, Lookup, MakeDir, Open, Operation, Outcome, Read,
     Release, SetAttributes, SetLock, Sync, Taking, Write,
@@ -274,12 +276,13 @@ fn waiting_locks_leave_slots_for_what_releases_them() {
     for owner in 0..8 {
         world.submit(SetLock { owner: LockOwner(owner), ..lock(1, true) });
     }
-    let unlock = SetLock { kind: LockKind::Unlock, ..lock(1, false) };
+    let unlock = SetLock { kind: LockKind::Unlock, ..lock(1, true) };
     world.submit(unlock.clone());
     let line = &world.lines[&Lane::Control];
     assert_eq!(line.requests.len(), 3, "two locks that wait, of four slots, and the unlocking");
     assert_eq!(line.requests[2].operation, unlock.into());
     assert_eq!(line.requests[0].deadline, Some(LOCK_WAIT));
+    assert_eq!(line.requests[1].deadline, Some(CROWDED_LOCK_WAIT), "it soon makes room");
 }
 
 #[test]
