@@ -20,11 +20,7 @@ use super::tenant::{Description, RangeCarrier, Taken};
 use crate::clock;
 use crate::sync::Mutex;
 use crate::types::op::{HeldLock, LockFamily, LockKind, LockRange, SetLock, Taking};
-use crate::types::{Errno, LockOwner};
-
-/// Most ranges that one owner may have locked on one file. The kernel keeps a list of them, which it
-/// walks while it holds a spinlock; it sets no limit of its own.
-const MOST_RANGES: usize = 4_096;
+use crate::types::{Errno, LockOwner, MAX_RANGES};
 
 impl OpenFile {
     /// Which range lock stands in the way of this one.
@@ -149,12 +145,7 @@ impl OpenFile {
             None if kind == LockKind::Unlock => return Ok(()),
             None => self.describe()?,
         };
-        match kind {
-            LockKind::Unlock if range == LockRange::ALL => {}
-            // Who may lock no more can still unlock, though that may leave two ranges of one.
-            LockKind::Unlock => description.count_range(2 * MOST_RANGES)?,
-            LockKind::Shared | LockKind::Exclusive => description.count_range(MOST_RANGES)?,
-        }
+        description.count_range(kind, range)?;
         sys::set_range_lock(&description.carrier, kind, range)?;
         if kind != LockKind::Unlock {
             *description.taken.lock() = Taken { taking, at: clock::now() };
@@ -213,23 +204,30 @@ impl Description {
     /// one is not open for writing; these do not exclude each other, so at no moment are they given up.
     pub(super) fn move_locks_to(&self, other: &Self) -> Result<(), Errno> {
         for (kind, range) in self.locked_ranges()? {
-            other.count_range(2 * MOST_RANGES)?;
+            other.count_range(kind, range)?;
             sys::set_range_lock(&other.carrier, kind, range)?;
         }
         Ok(())
     }
 
-    /// Counts one range more, which a lock, or an unlock in the middle of one, may make.
+    /// Counts the ranges that a lock or an unlock adds: itself, and one more if it lies in the middle of another.
     ///
     /// # Errors
-    /// ENOLCK if there would be more than `most`.
-    fn count_range(&self, most: usize) -> Result<(), Errno> {
-        if self.ranges.fetch_add(1, Ordering::Relaxed) < most {
+    /// ENOLCK if there would be more than [`MAX_RANGES`].
+    fn count_range(&self, kind: LockKind, range: LockRange) -> Result<(), Errno> {
+        let own = usize::from(kind != LockKind::Unlock);
+        let before = self.ranges.fetch_add(own + 1, Ordering::Relaxed);
+        if before + own < MAX_RANGES || range == LockRange::ALL {
             return Ok(());
         }
-        let locked = self.locked_ranges()?.len();
-        self.ranges.store(locked + 1, Ordering::Relaxed);
-        if locked < most { Ok(()) } else { Err(Errno::NoLck) }
+        let locked = self.locked_ranges()?;
+        let left = |(_, held): &(_, LockRange)| {
+            usize::from(held.start < range.start) + usize::from(held.end > range.end)
+        };
+        let after = own + locked.iter().map(left).sum::<usize>();
+        // It may yet be refused.
+        self.ranges.store(after.max(locked.len()), Ordering::Relaxed);
+        if after <= MAX_RANGES { Ok(()) } else { Err(Errno::NoLck) }
     }
 
     /// The ranges locked on this description, as the kernel lists them.

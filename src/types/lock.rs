@@ -4,6 +4,11 @@ use std::fmt;
 
 use super::{InodeNo, LockOwner};
 
+/// Most ranges that one owner may have locked on one file. The kernel keeps a list of them, which it
+/// walks while it holds a spinlock; it sets no limit of its own. It holds however they come about, so that whatever is held
+/// can be taken again after a restart.
+pub const MAX_RANGES: usize = 4_096;
+
 /// Kinds of lock; they do not see each other, as on one machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockFamily {

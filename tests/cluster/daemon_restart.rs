@@ -132,8 +132,7 @@ f.write(' still'); f.close()";
     eventually("the lock is held", Duration::from_secs(30), || exists(n1, "/tmp/held"));
     n2.kill_daemon();
     n2.start();
-    let known = "grep \"OFDLCK .*:$(stat -c %i /data/f) \" /proc/locks";
-    eventually("its home knows", Duration::from_secs(30), || n2.try_run(known).status.success());
+    eventually("its home knows", Duration::from_secs(30), || locks_at(n2, "OFDLCK") > 0);
     let attempt = |path| {
         format!(
             "python3 -c 'import fcntl; fcntl.lockf(open(\"{path}\", \"r+\"), fcntl.LOCK_EX | fcntl.LOCK_NB)'"
@@ -147,6 +146,29 @@ f.write(' still'); f.close()";
         n2.try_run(&attempt("/data/f")).status.success()
     });
     assert_eq!(n2.run("cat /data/f"), "alone still");
+}
+
+/// As many as a program is let have, however it comes by them.
+#[test]
+fn thousands_of_ranges_are_held_on() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program = "
+import contextlib, fcntl, os, time
+f = open('/mfs/n2/data/f', 'w')
+fcntl.lockf(f, fcntl.LOCK_EX)
+with contextlib.suppress(OSError):
+    for hole in range(1, 5000): fcntl.lockf(f, fcntl.LOCK_UN, 1, 2 * hole)
+open('/tmp/held', 'w')
+while not os.path.exists('/tmp/stop'): time.sleep(0.05)
+f.write('still'); f.close()";
+    let mut holder = beside(n1, &format!("exec python3 -c \"{program}\""));
+    eventually("the locks are held", Duration::from_secs(120), || exists(n1, "/tmp/held"));
+    n2.kill_daemon();
+    n2.start();
+    eventually("all are held again", Duration::from_secs(120), || locks_at(n2, "OFDLCK") == 4_096);
+    n1.run("touch /tmp/stop");
+    assert!(holder.wait().expect("it is a child").success());
 }
 
 /// While its home has no mfsd, nobody there knows of the lock, and a local process may take it. Who held it must not go on.
@@ -178,6 +200,15 @@ fn who_has_lost_his_lock_meanwhile_is_told() {
     assert_eq!(n2.run("cat /data/f"), "text");
 }
 
+/// How many locks of a kind the processes of a node have on its /data/f. /proc/locks may skip some while those of other tests
+/// come and go.
+fn locks_at(node: Node<'_>, kind: &str) -> usize {
+    let line = format!(
+        "grep -sh \"{kind} .*:$(stat -c %i /data/f) \" /proc/[0-9]*/fdinfo/* | sort -u | wc -l"
+    );
+    node.run(&line).parse().expect("wc counts")
+}
+
 fn locks_over(end: impl Fn(Node<'_>)) {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
@@ -188,16 +219,11 @@ fn locks_over(end: impl Fn(Node<'_>)) {
     );
     eventually("the lock is held", Duration::from_secs(30), || exists(n1, "/tmp/held"));
     // By looking: who tries the lock has it for a moment, and that moment may be the one in which it is taken.
-    let held = "grep \"FLOCK .*:$(stat -c %i /data/f) \" /proc/locks";
-    n2.run(held);
+    assert!(locks_at(n2, "FLOCK") > 0);
     end(n2);
-    eventually("the lock went with mfsd", Duration::from_secs(30), || {
-        !n2.try_run(held).status.success()
-    });
+    eventually("the lock went with mfsd", Duration::from_secs(30), || locks_at(n2, "FLOCK") == 0);
     n2.start();
-    eventually("the lock is held again", Duration::from_secs(60), || {
-        n2.try_run(held).status.success()
-    });
+    eventually("the lock is held again", Duration::from_secs(60), || locks_at(n2, "FLOCK") > 0);
     assert_eq!(n1.run("flock -n /mfs/n2/data/f true || echo held"), "held");
     n2.refused("flock -n /data/f true");
     n1.run("touch /tmp/stop");

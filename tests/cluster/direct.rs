@@ -134,8 +134,7 @@ fn new_settings_of_mfsd_take_nothing_from_the_mount() {
     let cluster = with_consent();
     let n2 = cluster.node(2);
     // The lock by which mfsd knows that the mount is there.
-    let locks =
-        "grep -c \"POSIX .* $(pidof mount.mfs) .*:$(stat -c %i /run/mfs/consent) \" /proc/locks";
+    let locks = "cat /proc/$(pidof mount.mfs)/fdinfo/* | grep -c \"POSIX .*:$(stat -c %i /run/mfs/consent) \"";
     assert_eq!(n2.try_run(locks).stdout, "1\n");
     let mut writer = n2.command("sh");
     let writer =

@@ -179,7 +179,9 @@ fn an_owner_cannot_fill_the_kernel_with_locks() {
         assert_eq!(lock(1, LockKind::Shared), Ok(()));
     }
     // Nor can a single range be cut into more.
-    assert_eq!(session.lock(1, 7, LockKind::Shared, WHOLE), Ok(()));
-    let cut = (0..20_000).take_while(|i| lock(*i, LockKind::Unlock).is_ok()).count();
-    assert!(cut < 10_000, "{cut}");
+    for kind in [LockKind::Unlock, LockKind::Exclusive] {
+        assert_eq!(session.lock(1, 7, LockKind::Shared, WHOLE), Ok(()));
+        let cut = (1..20_000).take_while(|i| lock(*i, kind).is_ok()).count();
+        assert_eq!(cut, if kind == LockKind::Unlock { 4_095 } else { 2_047 });
+    }
 }

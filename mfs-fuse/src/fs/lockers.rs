@@ -6,6 +6,9 @@ use std::collections::HashMap;
 use mfs::client::session::{Held, HeldLocks};
 use mfs::types::LockOwner;
 
+/// Who holds so many ranges of a file locks and unlocks at its home: that is told of one after the other while somebody waits.
+pub(super) const MOST_RANGES: usize = 32;
+
 /// The owners of locks on one file.
 #[derive(Debug, Default)]
 pub(super) struct Lockers(HashMap<LockOwner, Locker>);
@@ -58,14 +61,14 @@ impl Lockers {
         }
     }
 
-    /// What an owner holds, if that is known and nobody else may hold anything.
+    /// What an owner holds, if that is known, less than [`MOST_RANGES`], and nobody else may hold anything.
     pub(super) fn only(&self, owner: LockOwner) -> Option<HeldLocks> {
         let is_other = |(other, _): (&LockOwner, &Locker)| *other != owner;
         if self.0.iter().any(is_other) {
             return None;
         }
         let Some(locker) = self.0.get(&owner) else { return Some(HeldLocks::default()) };
-        locker.is_known().then(|| locker.held.clone())
+        (locker.is_known() && locker.held.len() < MOST_RANGES).then(|| locker.held.clone())
     }
 
     /// Whether an owner may hold some.

@@ -1,5 +1,7 @@
 //! The locks that an open file holds, remembered to be taken again in a new session, or at their home.
 
+use std::collections::BTreeMap;
+
 use crate::types::LockOwner;
 use crate::types::op::{LockFamily, LockKind, LockRange, Taking};
 
@@ -19,50 +21,85 @@ pub struct Held {
 }
 
 /// The locks of one open. As in the kernel, an owner has at most one lock on a byte: a new one takes the
-/// place of what it covers, and splits what it covers in part.
+/// place of what it covers, splits what it covers in part, and joins its like on either side.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HeldLocks(Vec<Held>);
+pub struct HeldLocks {
+    /// That of flock(2) belongs to the open and covers the file, whatever owner and range say.
+    flock: Option<Held>,
+    /// By owner and first byte.
+    ranges: BTreeMap<(LockOwner, u64), Held>,
+}
 
 // === impl HeldLocks ===
 
 impl HeldLocks {
     /// Notes that a lock was granted, or with `Unlock` that it ended.
-    pub fn apply(&mut self, lock: Held) {
+    pub fn apply(&mut self, mut lock: Held) {
         self.cut(&lock);
-        if lock.kind != LockKind::Unlock {
-            self.0.push(lock);
+        if lock.kind == LockKind::Unlock {
+            return;
         }
+        if lock.family == LockFamily::Flock {
+            self.flock = Some(lock);
+            return;
+        }
+        let beside = [lock.range.start.checked_sub(1), lock.range.end.checked_add(1)];
+        for byte in beside.into_iter().flatten() {
+            if let Some(other) = self.last_in(lock.owner, LockRange { start: byte, end: byte })
+                && (other.kind, other.taking) == (lock.kind, lock.taking)
+            {
+                self.ranges.remove(&(other.owner, other.range.start));
+                lock.range.start = lock.range.start.min(other.range.start);
+                lock.range.end = lock.range.end.max(other.range.end);
+            }
+        }
+        self.ranges.insert((lock.owner, lock.range.start), lock);
     }
 
     /// Takes the range of `lock` out of what its owner holds.
     pub fn cut(&mut self, lock: &Held) {
-        let mut rest = Vec::with_capacity(self.0.len() + 1);
-        for held in self.0.drain(..) {
-            // flock(2) locks belong to the open and cover the file, whatever owner and range say.
-            let same = held.family == lock.family
-                && (held.family == LockFamily::Flock || held.owner == lock.owner);
-            if !same {
-                rest.push(held);
-            } else if held.family == LockFamily::Range {
-                rest.extend(without(held.range, lock.range).map(|range| Held { range, ..held }));
+        if lock.family == LockFamily::Flock {
+            self.flock = None;
+            return;
+        }
+        while let Some(held) = self.last_in(lock.owner, lock.range) {
+            self.ranges.remove(&(held.owner, held.range.start));
+            for range in without(held.range, lock.range) {
+                self.ranges.insert((held.owner, range.start), Held { range, ..held });
             }
         }
-        self.0 = rest;
     }
 
     /// Forgets the range locks of `owner`, as close(2) does.
     pub fn release_owner(&mut self, owner: LockOwner) {
-        self.0.retain(|held| held.family != LockFamily::Range || held.owner != owner);
+        self.ranges.retain(|_, held| held.owner != owner);
+    }
+
+    /// Whether this range lies in the middle of one that the owner holds.
+    pub(super) fn surrounds(&self, owner: LockOwner, range: LockRange) -> bool {
+        let last = self.last_in(owner, range);
+        last.is_some_and(|held| held.range.start < range.start && held.range.end > range.end)
+    }
+
+    /// How many are held.
+    pub fn len(&self) -> usize {
+        self.ranges.len() + usize::from(self.flock.is_some())
     }
 
     /// Whether none is held.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
 
     /// All that are held.
     pub fn iter(&self) -> impl Iterator<Item = Held> {
-        self.0.iter().copied()
+        self.flock.iter().chain(self.ranges.values()).copied()
+    }
+
+    /// The last lock of an owner that covers a byte of this range.
+    fn last_in(&self, owner: LockOwner, range: LockRange) -> Option<Held> {
+        let (_, last) = self.ranges.range((owner, 0)..=(owner, range.end)).next_back()?;
+        (last.range.end >= range.start).then_some(*last)
     }
 }
 
@@ -128,6 +165,8 @@ mod tests {
                 locks.apply(held(owner, kind, start, start + length));
                 model[owner as usize][start as usize..=(start + length) as usize].fill(kind);
             }
+            let runs = model.iter().flat_map(|bytes| bytes.chunk_by(PartialEq::eq));
+            prop_assert_eq!(locks.len(), runs.filter(|run| run[0] != LockKind::Unlock).count());
             for (owner, bytes) in model.iter().enumerate() {
                 for (at, kind) in bytes.iter().enumerate() {
                     let holding: Vec<_> = locks

@@ -5,8 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::locks::{Held, HeldLocks};
-use crate::types::op::{Open, Opened, Operation, Outcome, SetLock};
-use crate::types::{Access, Caller, Errno, FileId, LockOwner, OpenFlags, OpenId, OpenProof};
+use crate::types::op::{LockKind, Open, Opened, Operation, Outcome, SetLock};
+use crate::types::{
+    Access, Caller, Errno, FileId, LockOwner, MAX_RANGES, OpenFlags, OpenId, OpenProof,
+};
 
 /// Whether an open can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,7 +125,7 @@ impl Opens {
     /// Whether nobody waits for the closing of an open: for its locks, or to execute the file.
     pub(super) fn may_linger(&self, open: OpenId) -> bool {
         let open = self.table.get(&open);
-        open.is_some_and(|open| !open.is_program && open.locks.iter().next().is_none())
+        open.is_some_and(|open| !open.is_program && open.locks.is_empty())
     }
 
     /// Notes what a request means by being made, whatever becomes of it: what it ends is not to be
@@ -138,7 +140,7 @@ impl Opens {
                     self.release_owner(o.open, owner);
                 }
             }
-            Operation::SetLock(o) if o.kind == crate::types::op::LockKind::Unlock => {
+            Operation::SetLock(o) if o.kind == LockKind::Unlock && !self.may_be_refused(o) => {
                 self.note_lock(o);
             }
             _ => {}
@@ -222,6 +224,14 @@ impl Opens {
                 other.last_write = 0;
             }
         }
+    }
+
+    /// Whether an unlock may make more ranges than the server takes: then only its answer says what is held.
+    fn may_be_refused(&self, unlock: &SetLock) -> bool {
+        let Some(open) = self.table.get(&unlock.open) else { return false };
+        let locks = || self.table.values().filter(|o| o.file == open.file).map(|o| &o.locks);
+        locks().map(HeldLocks::len).sum::<usize>() >= MAX_RANGES
+            && locks().any(|locks| locks.surrounds(unlock.owner, unlock.range))
     }
 
     fn note_lock(&mut self, set: &SetLock) {

@@ -16,10 +16,8 @@ use super::{Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::NodeCache;
 use crate::fs::handle_map::{Fh, Handle, OpenFile};
 use crate::fs::home_open::HomeOpen;
+use crate::fs::lockers::MOST_RANGES;
 use crate::fs::process::Asker;
-
-/// Most ranges: its home is told of one after the other while somebody waits.
-const MOST_RANGES: usize = 32;
 
 /// How long a lock is tried for at its home. Only after mfsd of the home was restarted can somebody else have it.
 const CONTESTED: Duration = Duration::from_secs(2);
@@ -65,7 +63,8 @@ impl WriteBehind {
         }
         let begin = || Locks { handle: Arc::clone(handle), owner, held: there.clone(), there };
         let mut locks = file.locks.take().unwrap_or_else(begin);
-        let fits = lock.kind == LockKind::Unlock || locks.held.iter().count() < MOST_RANGES;
+        // An unlock, too, may make two ranges of one.
+        let fits = locks.held.len() < MOST_RANGES;
         if fits {
             locks.held.apply(lock);
         }
