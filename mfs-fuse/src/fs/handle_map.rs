@@ -73,7 +73,7 @@ pub struct Fetched {
     pub end: bool,
     /// Nothing of it was given to the kernel.
     pub is_fresh: bool,
-    /// Where the kernel is likely to go on.
+    /// Where the page begins that the kernel was offered last: it is likely to go on within that.
     pub next: usize,
 }
 
@@ -220,6 +220,15 @@ impl HandleMap {
         numbers.filter_map(open).collect()
     }
 
+    /// The latest opens of a file for writing, so many at most, the last first.
+    pub fn latest_writers(&self, ino: InodeNo, most: usize) -> Vec<Arc<Handle>> {
+        let inner = self.inner.lock();
+        let numbers = inner.by_ino.get(&ino).into_iter().flatten().rev();
+        let handles = numbers.filter_map(|fh| inner.handles.get(fh)).map(|(handle, _)| handle);
+        let writes = |handle: &&Arc<Handle>| handle.as_open().is_some_and(|o| o.access.writes());
+        handles.filter(writes).take(most).cloned().collect()
+    }
+
     /// Attributes of a directory that is open here alone, from when it was opened.
     pub fn listed(&self, ino: InodeNo) -> Option<Attr> {
         let inner = self.inner.lock();
@@ -281,7 +290,7 @@ impl HandleMap {
         self.inner.lock().lockers.get(&ino).is_some_and(|owners| owners.contains(owner))
     }
 
-    /// What an owner holds at the home of a file, if that is known and nobody else may hold anything.
+    /// What an owner holds at the home of a file, if it may lock that by itself ([`Lockers::only`]).
     pub fn only_locks(&self, ino: InodeNo, owner: LockOwner) -> Option<HeldLocks> {
         let inner = self.inner.lock();
         inner.lockers.get(&ino).map_or_else(|| Some(HeldLocks::default()), |all| all.only(owner))

@@ -28,6 +28,9 @@ use super::told::Told;
 use super::write_behind::{Used, unless_killed};
 use super::{MountedFs, Opened, Place, Request};
 
+/// Among so many opens of a file one is looked for that can be shared.
+const CANDIDATES: usize = 64;
+
 /// An open's part in what its file's home has open.
 #[derive(Debug)]
 pub struct HomeOpen {
@@ -240,7 +243,7 @@ impl MountedFs {
         if !self.cache.node(node).trusts(request.caller.uid) {
             return None;
         }
-        self.handles.all_of(ino).into_iter().find_map(|(_, handle)| {
+        self.handles.latest_writers(ino, CANDIDATES).into_iter().find_map(|handle| {
             let open = handle.as_open()?;
             let home = open.home_open()?;
             is_same_user(open.caller(), &request.caller).then(|| home.share(call)).flatten()

@@ -101,7 +101,7 @@ impl Grantor {
         for (ino, leases) in &change.announced {
             let turn = self.turn_of(&change, *ino);
             let file = self.files.entry(*ino).or_default();
-            file.changing.push((id, *leases));
+            file.add(id, &change, *leases);
             if leases.contains(Leases::DIRECTORY) {
                 file.turns.insert(turn, id);
             }
@@ -134,7 +134,7 @@ impl Grantor {
         let found: SmallVec<[Touch; 2]> = found.into_iter().collect();
         change.found = merged(change.found.iter().chain(&found)).into_iter().collect();
         for (ino, leases) in &found {
-            self.files.entry(*ino).or_default().changing.push((id, *leases));
+            self.files.entry(*ino).or_default().add(id, change, *leases);
         }
         self.recall(now, asker, &found, out);
         let own = self.recall_from(now, &found, |holder| Some(holder) == asker, out);
@@ -154,8 +154,7 @@ impl Grantor {
         }
         for (ino, touched) in change.touches().copied() {
             let Some(file) = self.files.get_mut(&ino) else { continue };
-            file.changing.retain(|(other, _)| *other != id);
-            file.turns.retain(|other| *other != id);
+            file.remove(id, &change);
             if let Some(next) = file.turns.front().copied() {
                 self.admit_if_clear(next, out);
             }

@@ -107,7 +107,7 @@ impl Grantor {
         let Some(file) = self.files.get(&ino) else { return };
         let waiting: Vec<_> = file.changing.iter().copied().collect();
         for (id, touched) in waiting {
-            let Some(change) = self.changes.get(&id).filter(|change| !change.is_lasting()) else {
+            let Some(change) = self.changes.get(&id) else {
                 continue;
             };
             let data = touched & Leases::DATA;
@@ -136,7 +136,7 @@ impl Grantor {
             let is_other = other.session().is_none() || other.session() != change.session();
             let for_them = touched.contains(Leases::DATA_READ) && !other.wish.is_empty();
             let for_us = their.contains(Leases::DATA_READ) && !change.wish.is_empty();
-            is_other && !other.is_lasting() && (for_them || for_us)
+            is_other && (for_them || for_us)
         })
     }
 
@@ -156,14 +156,12 @@ impl Grantor {
     /// Whether anything but this fill touches such leases on the file, or is about to.
     fn is_changed_beside(&self, fill: ChangeId, (ino, leases): Touch) -> bool {
         let Some(file) = self.files.get(&ino) else { return false };
-        file.changing.iter().any(|(id, touched)| *id != fill && touched.intersects(leases))
+        file.changes().any(|(id, touched)| *id != fill && touched.intersects(leases))
     }
 
     fn changes_for_long(&self, ino: InodeNo, wish: Leases) -> bool {
         let Some(file) = self.files.get(&ino) else { return false };
-        file.changing.iter().any(|(id, touched)| {
-            touched.intersects(wish) && self.changes.get(id).is_some_and(Change::is_lasting)
-        })
+        file.lasting.iter().any(|(_, touched)| touched.intersects(wish))
     }
 
     pub(super) fn held(&self, session: SessionId, ino: InodeNo) -> Leases {

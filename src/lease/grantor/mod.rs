@@ -167,9 +167,11 @@ pub struct Grantor {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct FileState {
     holders: SmallVec<[(SessionId, Leases); 2]>,
-    /// Changes that were announced and are not done.
+    /// Changes that were announced and are not done, but for lasting ones.
     changing: SmallVec<[(ChangeId, Leases); 1]>,
-    /// Those of them that change names in this directory: one at a time, in this order, so that what a
+    /// Those, apart: there may be one for each open of the file, and no change waits for them.
+    lasting: Vec<(ChangeId, Leases)>,
+    /// All that change names in this directory: one at a time, in this order, so that what a
     /// name means stays what was found out.
     turns: VecDeque<ChangeId>,
 }
@@ -286,7 +288,7 @@ impl Grantor {
     /// The changes of a file that were announced and are not done: whose, of what, and whether they were
     /// admitted.
     pub fn changes_of(&self, ino: InodeNo) -> Vec<(ChangeId, Option<SessionId>, Leases, bool)> {
-        let changing = self.files.get(&ino).into_iter().flat_map(|file| &file.changing);
+        let changing = self.files.get(&ino).into_iter().flat_map(FileState::changes);
         let described = |(id, leases): &(ChangeId, Leases)| {
             let change = self.changes.get(id)?;
             Some((*id, change.session(), *leases, change.is_admitted()))
@@ -307,7 +309,7 @@ impl Grantor {
 
     /// Whether a change of the file was announced and is not done.
     pub fn is_changing(&self, ino: InodeNo) -> bool {
-        let changing = self.files.get(&ino).into_iter().flat_map(|file| &file.changing);
+        let changing = self.files.get(&ino).into_iter().flat_map(FileState::changes);
         changing.into_iter().any(|(id, _)| self.changes.get(id).is_some_and(|c| !c.is_fill()))
     }
 
@@ -342,7 +344,7 @@ impl Grantor {
         let excluded = excluded_by(wish);
         let changed = if wish.contains(Leases::WRITE_BEHIND) { excluded } else { wish };
         let in_the_way = |file: &FileState| {
-            let mut changing = file.changing.iter().filter(|(id, _)| Some(*id) != own);
+            let mut changing = file.changes().filter(|(id, _)| Some(*id) != own);
             let mut others = file.holders.iter().filter(|(holder, _)| *holder != session);
             changing.any(|(_, touched)| touched.intersects(changed))
                 || others.any(|(_, held)| held.intersects(excluded))
@@ -395,6 +397,32 @@ impl Grantor {
         if self.files.get(&ino).is_some_and(|file| *file == FileState::default()) {
             self.files.remove(&ino);
         }
+    }
+}
+
+// === impl FileState ===
+
+impl FileState {
+    /// All that were announced and are not done.
+    fn changes(&self) -> impl Iterator<Item = &(ChangeId, Leases)> {
+        self.lasting.iter().chain(&self.changing)
+    }
+
+    fn add(&mut self, id: ChangeId, change: &Change, leases: Leases) {
+        if change.is_lasting() {
+            self.lasting.push((id, leases));
+        } else {
+            self.changing.push((id, leases));
+        }
+    }
+
+    fn remove(&mut self, id: ChangeId, change: &Change) {
+        if change.is_lasting() {
+            self.lasting.retain(|(other, _)| *other != id);
+        } else {
+            self.changing.retain(|(other, _)| *other != id);
+        }
+        self.turns.retain(|other| *other != id);
     }
 }
 
