@@ -184,6 +184,9 @@ impl MountedFs {
         }
         let at_server = Place { backing, ..place.clone() };
         if matches!(place.backing, Backing::Remote(_)) {
+            // The later parts of a large directory take long, and hold few of the names that others want.
+            let key = (place.node, place.home);
+            let _flight = (entries <= BET).then(|| self.flights.try_begin(key));
             return self.list_at(request, ino, &at_server, entries).await;
         }
         // It goes on by itself, so that what it opens is closed.
@@ -191,6 +194,14 @@ impl MountedFs {
         let listing =
             tokio::spawn(async move { fs.list_at(&request, ino, &at_server, entries).await });
         matches!(tokio::time::timeout(LONGEST, listing).await, Ok(Ok(true)))
+    }
+
+    /// Waits for the listing of another node's directory, if one is under way. Else each thread of a program would ask for
+    /// name after name meanwhile, and so have it listed once more. Whether it did.
+    pub(super) async fn waits_for_listing(&self, asker: Asker, place: &Place) -> bool {
+        matches!(place.backing, Backing::Remote(_))
+            && !self.has_missed(asker)
+            && self.flights.wait((place.node, place.home)).await
     }
 
     /// [`Self::list_ahead`] for a name that is not remembered.

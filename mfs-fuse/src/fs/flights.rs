@@ -36,11 +36,10 @@ pub(super) struct Flight<'f> {
 impl Flights {
     /// Begins to ask for a file. `None`, later, if another was asking: what is wanted may be remembered now.
     pub(super) async fn begin(&self, key: Key) -> Option<Flight<'_>> {
-        let mut other = match self.try_begin(key) {
+        match self.try_begin(key) {
             Ok(flight) => return Some(flight),
-            Err(other) => other,
-        };
-        let _ = tokio::time::timeout(LONGEST, other.changed()).await; // either way it is time to look
+            Err(other) => wait_for(other).await,
+        }
         None
     }
 
@@ -57,12 +56,24 @@ impl Flights {
             }
         }
     }
+
+    /// Waits for who is asking for a file, and begins nothing. Whether somebody was.
+    pub(super) async fn wait(&self, key: Key) -> bool {
+        let other = self.under_way.lock().get(&key).map(watch::Sender::subscribe);
+        let Some(other) = other else { return false };
+        wait_for(other).await;
+        true
+    }
 }
 
 impl Drop for Flight<'_> {
     fn drop(&mut self) {
         self.flights.under_way.lock().remove(&self.key);
     }
+}
+
+async fn wait_for(mut other: watch::Receiver<()>) {
+    let _ = tokio::time::timeout(LONGEST, other.changed()).await; // either way it is time to look
 }
 
 #[cfg(test)]

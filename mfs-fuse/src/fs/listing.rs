@@ -282,17 +282,16 @@ impl Fetched {
 
     /// What follows the entry with this cookie, if that is known: the end counts as known.
     pub(super) fn following(&mut self, cookie: u64) -> Option<&[DirEntry]> {
-        let is_at = |index: usize| self.entries.get(index).is_some_and(|e| e.cookie == cookie);
         let start = if cookie == self.after {
             // Asked again from its beginning (rewinddir): fetch anew, the directory may have changed.
             if !std::mem::take(&mut self.is_fresh) {
                 return None;
             }
             0
-        } else if self.next > 0 && is_at(self.next - 1) {
-            self.next
         } else {
-            self.entries.iter().position(|entry| entry.cookie == cookie)? + 1
+            let likely = self.next.saturating_sub(1);
+            let mut order = (likely..self.entries.len()).chain(0..likely);
+            order.find(|at| self.entries.get(*at).is_some_and(|entry| entry.cookie == cookie))? + 1
         };
         let end = self.entries.len().min(start + PAGE);
         self.next = start;

@@ -46,6 +46,11 @@ impl MountedFs {
                 self.place(&origin, parent, Errno::NotDir).await?
             }
         };
+        if self.waits_for_listing(request.asker, &place).await
+            && let Some(known) = self.known_entry(request.asker, parent, &name)
+        {
+            return known;
+        }
         if self.lists_for_name(request, parent, &place).await
             && let Some(known) = self.known_entry(request.asker, parent, &name)
         {
