@@ -17,6 +17,7 @@ mod attributes;
 mod bounds;
 mod data;
 mod directories;
+mod growth;
 mod hand;
 mod kept;
 mod later;
@@ -52,6 +53,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("attributes", attributes::CASES),
     ("data", data::CASES),
     ("directories", directories::CASES),
+    ("growth", growth::CASES),
     ("kept", kept::CASES),
     ("later", later::CASES),
     ("links", links::CASES),
@@ -84,7 +86,7 @@ fn main() -> ExitCode {
     let (mut trials, mut alone) = (Vec::new(), Vec::new());
     let mut names = Vec::new();
     for (about, cases) in ALL {
-        let plays_alone = matches!(*about, "messages" | "sweeps" | "access");
+        let plays_alone = matches!(*about, "growth" | "messages" | "sweeps" | "access");
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {
                 let is_main = matches!(pair, Pair::Remotes | Pair::Direct | Pair::Served);
