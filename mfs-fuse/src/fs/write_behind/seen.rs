@@ -23,6 +23,8 @@ const LARGE: usize = 32 << 10;
 pub(super) struct Seen {
     /// Where the file ends.
     end: u64,
+    /// From here on all that was written is in `pieces`; what lies between them is a hole, and reads as zeros.
+    whole_from: u64,
     /// Pieces by where they begin; none overlap.
     pieces: BTreeMap<u64, BytesMut>,
     bytes: usize,
@@ -36,7 +38,7 @@ pub(super) struct Seen {
 impl Seen {
     /// Of a file of so many bytes.
     pub(super) fn new(end: u64, of_all: Arc<AtomicUsize>) -> Self {
-        Self { end, pieces: BTreeMap::new(), bytes: 0, age: next_age(), of_all }
+        Self { end, whole_from: end, pieces: BTreeMap::new(), bytes: 0, age: next_age(), of_all }
     }
 
     /// To be taken before something is read that is to be added by [`Self::add_read`].
@@ -52,6 +54,7 @@ impl Seen {
         if data.len() <= LARGE {
             self.insert(offset, data);
         } else {
+            self.whole_from = self.whole_from.max(stop);
             self.age = next_age();
         }
     }
@@ -73,6 +76,9 @@ impl Seen {
             let next = self.pieces.range(at..stop).next().map_or(stop, |(from, _)| *from);
             let gap = (at - offset) as usize..(next - offset) as usize;
             self.insert(at, &data[gap]);
+            if age != self.age {
+                return; // there was no room: what was written since is forgotten, and the rest may be older
+            }
             at = next;
         }
     }
@@ -83,14 +89,20 @@ impl Seen {
         let mut at = offset;
         let mut found = BytesMut::new();
         while at < stop {
-            let (from, piece) = self.pieces.range(..=at).next_back()?;
-            let start = usize::try_from(at - from).ok()?;
-            let length = usize::try_from(stop - at).ok()?.min(piece.len().checked_sub(start)?);
-            if length == 0 {
-                return None;
+            let before = self.pieces.range(..=at).next_back();
+            let known =
+                before.and_then(|(from, piece)| piece.get(usize::try_from(at - from).ok()?..));
+            match known.filter(|known| !known.is_empty()) {
+                Some(known) => {
+                    found.extend_from_slice(&known[..known.len().min((stop - at) as usize)])
+                }
+                None if at >= self.whole_from => {
+                    let next = self.pieces.range(at..stop).next().map_or(stop, |(from, _)| *from);
+                    found.resize((next - offset) as usize, 0);
+                }
+                None => return None,
             }
-            found.extend_from_slice(&piece[start..start + length]);
-            at += length as u64;
+            at = offset + found.len() as u64;
         }
         Some(found.freeze())
     }
@@ -137,6 +149,7 @@ impl Seen {
     /// Forgets all but where the file ends.
     fn forget(&mut self) {
         self.pieces.clear();
+        self.whole_from = self.end;
         self.count(0);
         self.age = next_age();
     }
@@ -192,6 +205,27 @@ mod tests {
         assert_eq!(all.load(Ordering::Relaxed), 0);
     }
 
+    #[test]
+    fn a_reading_that_uses_up_the_room_does_not_undo_a_later_write() {
+        let mut seen = Seen::new(10, Arc::default());
+        let age = seen.age();
+        seen.write(5, b"new");
+        for from in 0..(MOST / 4 - 1) as u64 {
+            seen.write(100 + 4 * from, b"full");
+        }
+        seen.add_read(age, 0, b".....old..");
+        assert_eq!(seen.read(5, 3), None);
+    }
+
+    #[test]
+    fn what_is_not_remembered_is_not_taken_for_a_hole() {
+        let mut seen = Seen::new(0, Arc::default());
+        seen.write(1 << 20, b"x");
+        seen.write(0, &vec![1; LARGE + 1]);
+        assert_eq!(seen.read(LARGE as u64, 2), None);
+        assert_eq!(seen.read((1 << 20) - 2, 9).as_deref(), Some(&b"\0\0x"[..]));
+    }
+
     proptest! {
         /// Against a file: what is known is what is in it, and it ends where that does.
         #[test]
@@ -212,7 +246,7 @@ mod tests {
                     seen.add_read(seen.age(), start, read);
                 }
                 let known = seen.read(start, length);
-                prop_assert!(known.is_some() || step == 2);
+                prop_assert!(known.is_some() || (step == 2 && offset < 10));
                 prop_assert!(known.is_none_or(|known| known == read));
                 let bytes: usize = seen.pieces.values().map(|piece| piece.len()).sum();
                 prop_assert_eq!(seen.bytes, bytes);
