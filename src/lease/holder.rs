@@ -31,8 +31,8 @@ pub struct Holder {
     clock: u64,
     /// Answers to requests of before this are not remembered.
     forgotten_at: u64,
-    /// What was taken away by file: when last, and all of it; and the same by time.
-    taken: BTreeMap<InodeNo, (u64, Leases)>,
+    /// What was taken away by file: when each lease was last, the latest at the end; and the same by time.
+    taken: BTreeMap<InodeNo, SmallVec<[(u64, Leases); 2]>>,
     recent: VecDeque<(u64, InodeNo)>,
     held: BTreeMap<InodeNo, Leases>,
     /// Own changes under way.
@@ -236,9 +236,9 @@ impl Holder {
         if stamp.0 < self.forgotten_at || !self.is_valid(now) {
             return Leases::empty();
         }
-        let taken = self.taken.get(&ino).filter(|(at, _)| *at > stamp.0);
+        let taken = self.taken.get(&ino).into_iter().flatten().filter(|(at, _)| *at > stamp.0);
         let changing = self.changing.get(&ino).into_iter().flatten();
-        let left = leases - taken.map_or(Leases::empty(), |(_, taken)| *taken);
+        let left = taken.fold(leases, |left, (_, taken)| left - *taken);
         changing.fold(left, |left, own| left - own.leases)
     }
 
@@ -250,14 +250,23 @@ impl Holder {
 
     fn take(&mut self, (ino, leases): Touch) {
         self.clock += 1;
-        let (at, taken) = self.taken.entry(ino).or_insert((0, Leases::empty()));
-        (*at, *taken) = (self.clock, *taken | leases);
+        let taken = self.taken.entry(ino).or_default();
+        taken.retain(|(_, before)| {
+            *before -= leases;
+            !before.is_empty()
+        });
+        taken.push((self.clock, leases));
         self.recent.push_back((self.clock, ino));
         if self.recent.len() > RECENT
             && let Some((at, ino)) = self.recent.pop_front()
         {
             self.forgotten_at = self.forgotten_at.max(at);
-            if self.taken.get(&ino).is_some_and(|(last, _)| *last == at) {
+            if self
+                .taken
+                .get(&ino)
+                .and_then(|taken| taken.last())
+                .is_some_and(|(last, _)| *last == at)
+            {
                 self.taken.remove(&ino);
             }
         }
@@ -293,6 +302,17 @@ mod tests {
         holder.begin(at(10));
         assert!(!holder.extend(at(0), at(0)));
         holder
+    }
+
+    #[test]
+    fn an_answer_loses_only_what_was_taken_while_it_was_under_way() {
+        let mut holder = holder();
+        let early = holder.stamp();
+        holder.recall(ino(1), A | D);
+        let late = holder.stamp();
+        holder.recall(ino(1), D);
+        assert_eq!(holder.grant(at(1), early, ino(1), A | D), Leases::empty());
+        assert_eq!(holder.grant(at(1), late, ino(1), A | D), A);
     }
 
     #[test]
