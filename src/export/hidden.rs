@@ -94,6 +94,13 @@ impl Hidden {
         }
     }
 
+    /// Which of the numbers that a directory with these attributes lists (`d_ino`) may be those of hidden files.
+    pub(super) fn suspects(&self, parent: &Statx) -> impl Fn(u64) -> bool {
+        self.refresh(false);
+        let (device, _) = inode_key(parent);
+        move |ino| self.known.read().files.contains(&(device, ino))
+    }
+
     /// Whether `name` in the directory with these attributes is hidden.
     pub(super) fn refuses_name(&self, parent: &Statx, name: &OsStr) -> bool {
         let known = self.known.read();

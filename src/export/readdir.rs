@@ -30,7 +30,9 @@ const LARGEST: usize = 1 << 20;
 /// An entry as the directory has it.
 struct RawEntry {
     name: FileName,
+    /// `None`: it has to be looked at.
     kind: Option<FileKind>,
+    ino: u64,
     cookie: u64,
 }
 
@@ -84,12 +86,16 @@ impl OpenFile {
         let tree = &self.0.tree;
         let mut entries = Vec::with_capacity(raw.len());
         let mut bytes = 0;
-        for entry in raw {
+        let suspects = (!attributes).then(|| tree.hidden.suspects(&directory.stat));
+        for mut entry in raw {
             if bytes > LARGEST {
                 return Listing { entries, end: false };
             }
             if tree.hides(directory, &entry.name) {
                 continue;
+            }
+            if suspects.as_ref().is_some_and(|is_suspect| is_suspect(entry.ino)) {
+                entry.kind = None;
             }
             if let Some(entry) = complete(tree, directory, entry, attributes) {
                 bytes += size_of(&entry);
@@ -128,14 +134,14 @@ fn read_entries(fd: &OwnedFd, cookie: u64, limit: usize) -> Result<(Vec<RawEntry
             return Ok((entries, false));
         }
         let (kind, cookie) = (kind_of(entry.file_type()), entry.next_entry_cookie());
-        entries.push(RawEntry { name, kind, cookie });
+        entries.push(RawEntry { name, kind, ino: entry.ino(), cookie });
     }
     Ok((entries, true))
 }
 
 /// Adds what the directory itself does not hold; `None` if the entry vanished, or is hidden.
 fn complete(tree: &Tree, directory: &Found, raw: RawEntry, attributes: bool) -> Option<DirEntry> {
-    let RawEntry { name, kind, cookie } = raw;
+    let RawEntry { name, kind, cookie, .. } = raw;
     if !attributes && let Some(kind) = kind {
         let ino = tree.number_of_name(directory, &name)?;
         return Some(DirEntry { name, kind, ino, cookie, entry: None, unleased: false });

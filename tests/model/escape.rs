@@ -3,7 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use mfs::export::{Abilities, Export, ExportSettings, FdBudget};
-use mfs::types::op::{Link, MakeDir, RemoveDir, Rename, Unlink};
+use mfs::types::op::{Directory, Link, MakeDir, ReadDir, RemoveDir, Rename, Unlink};
 use mfs::types::{Access, Caller, Errno, FileId, FileName, OpenFlags, RenameFlags, SetAttr};
 
 use crate::lab::{Lab, home, keys, name, needs_root, open_export};
@@ -209,6 +209,10 @@ fn a_hidden_path_is_hidden_while_it_is_replaced() {
         assert_eq!(lab.walk("shadow"), Err(Errno::NoEnt));
         assert_eq!(lab.names(&root), ["plain"]);
         std::fs::hard_link(lab.path("shadow"), lab.path("other")).unwrap();
+        let directory = Directory::File(root.clone());
+        let names = lab
+            .call(&Caller::root(), ReadDir { directory, cookie: 0, limit: 9, attributes: false });
+        assert_eq!(names.unwrap().entries.len(), 1, "nor is a link listed among names alone");
         assert_eq!(lab.walk("other"), Err(Errno::NoEnt));
         std::fs::remove_file(lab.path("other")).unwrap();
     }
