@@ -137,13 +137,9 @@ impl Grantor {
             self.files.entry(*ino).or_default().add(id, change, *leases);
         }
         self.recall(now, asker, &found, out);
-        let own = self.recall_from(now, &found, |holder| Some(holder) == asker, out);
-        // Who comes upon what he keeps back himself makes the file no less quiet: threads that all open what they write
-        // would be let keep back nothing.
-        let writes = |(_, leases): &&Touch| *leases == Leases::WRITE_BEHIND;
-        let writes: SmallVec<[InodeNo; 2]> =
-            found.iter().filter(writes).map(|(ino, _)| *ino).collect();
-        own.into_iter().filter(|ino| !writes.contains(ino)).for_each(|ino| self.stir(now, ino));
+        // Who comes upon his own leases makes the file no less quiet: a program that writes it and reads it in turns, or whose
+        // threads all open it, would have to ask for everything.
+        self.recall_from(now, &found, |holder| Some(holder) == asker, out);
         self.admit_if_clear(id, out);
     }
 
@@ -151,6 +147,7 @@ impl Grantor {
         let Some(change) = self.changes.remove(&id) else { return };
         if !change.is_fill() {
             self.readings.change(change.touches().map(|(ino, _)| *ino));
+            self.restless.change(change.touches().map(|(ino, _)| *ino));
         }
         for (ino, touched) in change.touches().copied() {
             let Some(file) = self.files.get_mut(&ino) else { continue };
@@ -167,6 +164,7 @@ impl Grantor {
 
     pub(super) fn notice(&mut self, now: Duration, touches: &[Touch], out: &mut Vec<Action>) {
         self.readings.change(touches.iter().map(|(ino, _)| *ino));
+        self.restless.change(touches.iter().map(|(ino, _)| *ino));
         self.recall(now, None, &with_all_kept_back(touches), out);
     }
 
@@ -247,7 +245,7 @@ impl Grantor {
         out: &mut Vec<Action>,
     ) {
         for ino in self.recall_from(now, touches, |holder| Some(holder) != but, out) {
-            self.stir(now, ino);
+            self.restless.stir(now, ino);
         }
     }
 }

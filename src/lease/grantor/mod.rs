@@ -1,11 +1,13 @@
 //! `Grantor`: the server's half of leases.
 //!
 //! Its parts: `readings` (what changed while an answer was made), `sessions` (who holds what, and was asked
-//! for what), `changes` (what waits for it), `data` (who may keep a file's bytes). Everything is kept in order, so that a run can be repeated.
+//! for what), `changes` (what waits for it), `data` (who may keep a file's bytes), `restless` (what is not worth a lease).
+//! Everything is kept in order, so that a run can be repeated.
 
 mod changes;
 mod data;
 mod readings;
+mod restless;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -19,13 +21,8 @@ use crate::types::{InodeNo, Leases, SessionId};
 use changes::{Change, with_all_kept_back};
 pub use readings::Reading;
 use readings::Readings;
+use restless::Restless;
 use sessions::SessionState;
-
-/// Files on which more recalls than this are sent within [`QUIET`] are not leased for as long.
-const RESTLESS: u32 = 3;
-
-/// See [`RESTLESS`].
-const QUIET: Duration = Duration::from_secs(1);
 
 /// What the grantor goes by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -160,8 +157,7 @@ pub struct Grantor {
     changes: BTreeMap<ChangeId, Change>,
     readings: Readings,
     last_recall: RecallId,
-    /// Recalls on files since a time.
-    restless: BTreeMap<InodeNo, (u32, Duration)>,
+    restless: Restless,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -189,7 +185,7 @@ impl Grantor {
             changes: BTreeMap::new(),
             readings: Readings::new(),
             last_recall: 0,
-            restless: BTreeMap::new(),
+            restless: Restless::default(),
         }
     }
 
@@ -220,6 +216,7 @@ impl Grantor {
             Event::Done(id) => self.done(now, id, &mut out),
             Event::Noticed(touches) => self.notice(now, &touches, &mut out),
             Event::Told(session, touches) => {
+                self.restless.change(touches.iter().map(|(ino, _)| *ino));
                 self.recall(now, Some(session), &with_all_kept_back(&touches), &mut out);
             }
             Event::Overflowed => self.suspect_all(now, &mut out),
@@ -251,7 +248,8 @@ impl Grantor {
         let granted = wishes
             .iter()
             .map(|touch| {
-                let free = self.is_grantable(now, session, &reading, own, *touch);
+                let free = self.is_grantable(session, &reading, own, *touch)
+                    && !self.restless.refuses(now, session, *touch);
                 if free { self.hold(now, session, *touch) } else { Leases::empty() }
             })
             .collect();
@@ -334,7 +332,6 @@ impl Grantor {
 
     fn is_grantable(
         &self,
-        now: Duration,
         session: SessionId,
         reading: &Reading,
         own: Option<ChangeId>,
@@ -351,24 +348,8 @@ impl Grantor {
         };
         !wish.is_empty()
             && self.readings.is_current(reading, ino)
-            && !self.is_restless(now, ino)
             && self.sessions.get(&session).is_some_and(may_hold)
             && !self.files.get(&ino).is_some_and(in_the_way)
-    }
-
-    fn is_restless(&self, now: Duration, ino: InodeNo) -> bool {
-        self.restless.get(&ino).is_some_and(|(recalls, since)| {
-            *recalls > RESTLESS && now.saturating_sub(*since) < QUIET
-        })
-    }
-
-    /// A recall on the file was sent.
-    fn stir(&mut self, now: Duration, ino: InodeNo) {
-        let (recalls, since) = self.restless.entry(ino).or_insert((0, now));
-        if now.saturating_sub(*since) >= QUIET {
-            (*recalls, *since) = (0, now);
-        }
-        *recalls += 1;
     }
 
     fn tick(&mut self, now: Duration, out: &mut Vec<Action>) {
@@ -377,7 +358,7 @@ impl Grantor {
         }
         self.lapse(now, out);
         self.lose_patience(now, out);
-        self.restless.retain(|_, (_, since)| now.saturating_sub(*since) < QUIET);
+        self.restless.tick(now);
     }
 
     fn greeted(&mut self, client: u64, out: &mut Vec<Action>) {

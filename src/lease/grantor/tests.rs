@@ -1,5 +1,6 @@
 //! What the grantor does, event by event; how it all fits together is shown by `tests/lease`.
 
+use super::restless::{REFUSALS, RESTLESS};
 use super::*;
 
 const TERM: Duration = Duration::from_secs(10);
@@ -148,6 +149,20 @@ fn what_a_session_holds_is_bounded_and_restless_files_are_not_leased() {
     assert!(!grant(&mut grantor, 0, 2, (ino(1), A)));
     grantor.step(at(2), Event::Tick);
     assert!(grant(&mut grantor, 2, 2, (ino(1), A)));
+}
+
+#[test]
+fn who_asks_often_between_two_changes_is_leased_a_restless_file() {
+    let mut grantor = grantor(None);
+    (0..=RESTLESS).for_each(|_| grantor.restless.stir(at(0), ino(1)));
+    for changed in [Event::Noticed(vec![(ino(1), A)]), Event::Tick] {
+        assert!(!(0..REFUSALS).any(|_| grant(&mut grantor, 0, 1, (ino(1), A))));
+        grantor.step(at(0), changed);
+    }
+    assert!(grant(&mut grantor, 0, 1, (ino(1), A)));
+    assert!(!grant(&mut grantor, 0, 1, (ino(1), Leases::HANDLE)));
+    assert!(!grant(&mut grantor, 0, 2, (ino(1), A)), "he has not asked often");
+    assert!(grant(&mut grantor, 0, 2, (ino(1), Leases::PLACE)));
 }
 
 #[test]
