@@ -11,7 +11,7 @@ use mfs::types::{AccessMode, Attr, Errno, InodeNo, SetAttr, SetXattrMode, StatFs
 use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
 use super::selection::SELECT_XATTR;
-use super::{MountedFs, Place, Request};
+use super::{MountedFs, Place, Request, acl};
 
 /// Longest that `df` of a path inside a node waits for that node, before it shows nothing of it.
 const STATFS_PATIENCE: Duration = Duration::from_secs(2);
@@ -236,6 +236,18 @@ impl MountedFs {
         if ino == InodeNo::ROOT && &name.as_bytes()[..] == SELECT_XATTR {
             return self.select(request.asker, &value);
         }
+        if let Some(mode) = acl::as_mode(&name, &value)
+            && self.home_of(ino).is_some_and(|key| {
+                self.cache.node(key.0).is_valid(since_boot())
+                    && self.cache.behind.has_mode_alone(key)
+            })
+        {
+            let set = SetAttr { mode: Some(mode), ..SetAttr::default() };
+            return match self.set_later(request.asker, ino, &set) {
+                Some(_) => Ok(()),
+                None => self.setattr(request, ino, None, set).await.map(drop),
+            };
+        }
         self.find_again(request, ino).await?;
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::Perm).await?;
@@ -245,6 +257,8 @@ impl MountedFs {
         let set = op::SetXattr { file: place.file.clone(), name, value, mode };
         let own = self.change(place.node, place.home);
         let answer = place.backing.call_leased(&origin, set).await;
+        // An answer of before may have said meanwhile that the file has none.
+        self.cache.behind.changes((place.node, place.home));
         own.end(since_boot(), &answer);
         answer.result?;
         self.touch_root(request, &place);

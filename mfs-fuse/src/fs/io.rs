@@ -11,6 +11,7 @@ use mfs::types::{
     Access, Attr, Caller, Errno, FallocateMode, FileKind, InodeNo, Leases, LockOwner, OpenFlags,
     SeekWhence,
 };
+use mfs::wire::MAX_OPENED;
 
 use super::backing::{Backing, Origin};
 use super::handle_map::{Fh, Handle, Leaving, OpenFile, Opener};
@@ -457,11 +458,24 @@ impl MountedFs {
         (target, target_offset): (Fh, u64),
         length: u64,
     ) -> Result<u64, Errno> {
-        let (source, target) =
-            (self.handle(asker, source).await?, self.handle(asker, target).await?);
-        let (from, to) = (file_of(&source)?, file_of(&target)?);
+        let handles = (self.handle(asker, source).await?, self.handle(asker, target).await?);
+        let (from, to) = (file_of(&handles.0)?, file_of(&handles.1)?);
         if from.node != to.node || !from.backing.is_same_way(&to.backing) {
             return Err(Errno::XDev);
+        }
+        // A small file came with its opening, and goes back with the closing of its copy: copying it there takes two messages more.
+        if let Ok(size @ ..=MAX_OPENED) = u32::try_from(length)
+            && !from.is_at_home()
+            && self
+                .cache
+                .node(from.node)
+                .attr_if_held(since_boot(), from.home)
+                .is_some_and(|attr| attr.size == length)
+            && let Some(data) = self.known_read(source, (source_offset, size), false)
+            && !data.is_empty()
+            && let Some(copied) = self.write_later(asker, target, target_offset, &data)
+        {
+            return Ok(copied.into());
         }
         for open in [from, to] {
             self.settle_backlog(asker, open).await?;

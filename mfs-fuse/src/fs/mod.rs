@@ -9,6 +9,7 @@
 //! none across an `.await`. `WriteBehind::files` is held while `cache` is asked, and before all of its locks; `Unmade::state` before all these.
 //! `KeptListings` comes before `InodeMap::inner` and the locks of `cache`.
 
+mod acl;
 mod ahead;
 mod attributed;
 mod attributes;
@@ -316,7 +317,7 @@ impl MountedFs {
 
     /// Begins a change of a file's attributes and data by this mount.
     fn change(&self, node: NodeId, home: InodeNo) -> Changing {
-        let touched = Leases::ATTRIBUTES | Leases::HANDLE;
+        let touched = Leases::ATTRIBUTES | Leases::HANDLE | Leases::PLACE;
         let own = Changing::begin(self.cache.node(node), &[(home, touched)]);
         own.of_data(&self.cache.behind, (node, home))
     }

@@ -55,12 +55,11 @@ impl MountedFs {
         let Some(turn) = unless_killed(asker, self.cache.behind.turn(key)).await? else {
             return Ok(false);
         };
-        if !self.cache.behind.set_now(key, asker, set) {
-            return Ok(false);
-        }
+        let Some(is_written) = self.cache.behind.set_now(key, asker, set) else { return Ok(false) };
         // Who has set the owner or mode of what he has written mostly closes it next.
         let (behind, cache) = (&self.cache.behind, self.cache.node(key.0));
-        let taken = behind.take_last(key, None, &cache).or_else(|| behind.take(key));
+        let last = if is_written { behind.take_last(key, None, &cache) } else { None };
+        let taken = last.or_else(|| behind.take(key));
         let Some(taken) = taken else { return Ok(false) };
         match unless_killed(asker, self.send_anyway(key, taken, None, turn)).await? {
             Ok(written) if written.apart.is_none() => written.unset.map_or(Ok(true), Err),
@@ -73,6 +72,14 @@ impl MountedFs {
 // === impl WriteBehind ===
 
 impl WriteBehind {
+    /// Whether a file that is leased is known to have no access control list, and no bits in its mode that one would leave there.
+    pub(in crate::fs) fn has_mode_alone(&self, key: Key) -> bool {
+        let files = self.files.lock();
+        let Some(file) = files.get(&key).filter(|file| file.leased) else { return false };
+        let set = file.batch.as_ref().and_then(|batch| batch.set.mode);
+        file.attr.as_ref().is_some_and(|attr| attr.plain && set.unwrap_or(attr.mode) <= 0o777)
+    }
+
     /// Keeps what is set of a file. What it is like then; `None`: it is not to be kept.
     fn set(
         &self,
@@ -100,14 +107,14 @@ impl WriteBehind {
         Some(foreseen(attr, &batch.set, batch.parts.end()))
     }
 
-    /// Adds what is set to what is about to be taken out; `false` if there is nothing, or somebody else's.
-    fn set_now(&self, key: Key, asker: Asker, set: &SetAttr) -> bool {
+    /// Adds what is set to what is about to be taken out. Whether that has data; `None` if there is nothing, or somebody else's.
+    fn set_now(&self, key: Key, asker: Asker, set: &SetAttr) -> Option<bool> {
         let mut files = self.files.lock();
         let batch = files.get_mut(&key).and_then(|file| file.batch.as_mut());
-        batch.filter(|batch| batch.is_of(asker)).is_some_and(|batch| {
+        batch.filter(|batch| batch.is_of(asker)).map(|batch| {
             batch.set = batch.set.followed_by(set);
             batch.is_awaited = true;
-            true
+            batch.parts.bytes() > 0
         })
     }
 }
