@@ -97,7 +97,7 @@ impl DirectChanges {
 // === impl DirectChange ===
 
 impl DirectChange {
-    /// It gives or takes a name of this file, too. `false`: it is to be asked for.
+    /// It gives or takes a name of this file, too, or changes its permissions. `false`: it is to be asked for.
     pub fn moves(&mut self, ino: InodeNo) -> bool {
         self.concerns(ino, &Table::CLAIMS)
     }

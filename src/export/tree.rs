@@ -422,6 +422,7 @@ impl Tree {
                 btime: None,
                 plain: false,
                 noatime: true,
+                owns_name: false,
             }),
         }
     }
@@ -523,5 +524,7 @@ pub(super) fn attr_of(stat: &Statx, ino: InodeNo, noatime: &NoAtime) -> Result<A
         btime: has_birth.then(|| time(stat.stx_btime)),
         plain: false,
         noatime: noatime.is_set(),
+        owns_name: (stat.stx_attributes_mask - stat.stx_attributes)
+            .contains(StatxAttributes::MOUNT_ROOT),
     })
 }

@@ -65,6 +65,8 @@ pub struct Attr {
     pub plain: bool,
     /// To read it is known not to change its time of access (`noatime` and `ro`, mount(8)).
     pub noatime: bool,
+    /// It is known not to be mounted on the name that it was found by: whoever changes that name changes this file.
+    pub owns_name: bool,
 }
 
 /// Which data a regular file has, as far as its attributes tell: what is written changes it.

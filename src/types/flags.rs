@@ -112,7 +112,7 @@ bitflags! {
         /// The kernel knows how long the file is; asked back when it has become longer, and not given up by
         /// that.
         const LENGTH = 1 << 7;
-        /// A directory keeps its name: kernels may follow that for a moment without asking.
+        /// A directory keeps its name and its permissions: kernels may follow that name for a moment without asking.
         const PLACE = 1 << 8;
         /// What a program writes may be kept back for a while: nobody else looks at the file, nor has it open. Of a
         /// directory: so may changes of its names.

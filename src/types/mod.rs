@@ -14,6 +14,7 @@ mod lock;
 mod name;
 mod node;
 pub mod op;
+mod permissions;
 
 pub use attr::{Attr, DataVersion, FileKind, SetAttr, SetTime, StatFs, Timestamp};
 pub use caller::{Caller, Capabilities};

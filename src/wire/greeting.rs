@@ -146,6 +146,8 @@ pub mod features {
     pub const LISTS: u64 = 1 << 15;
     /// The server syncs directories that the client has not opened.
     pub const SYNCS: u64 = 1 << 16;
+    /// The server offers [`DEFERS`] to nobody: no file loses a name before the leases on its attributes are returned.
+    pub const UNDEFERRED: u64 = 1 << 17;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS

@@ -116,6 +116,7 @@ impl From<Attr> for v1::Attr {
             btime_nanos: attr.btime.map_or(0, |time| time.nanos),
             plain: attr.plain,
             noatime: attr.noatime,
+            owns_name: attr.owns_name,
         }
     }
 }
@@ -145,6 +146,7 @@ impl TryFrom<v1::Attr> for Attr {
             btime,
             plain: attr.plain,
             noatime: attr.noatime,
+            owns_name: attr.owns_name,
         })
     }
 }

@@ -49,6 +49,7 @@ pub(crate) fn entry(number: u64) -> Entry {
         btime: Some(time),
         plain: true,
         noatime: false,
+        owns_name: true,
     };
     Entry { file: file(number), attr }
 }

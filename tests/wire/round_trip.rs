@@ -81,6 +81,7 @@ fn full_messages_fit_the_limit() {
         btime: Some(time),
         plain: true,
         noatime: true,
+        owns_name: true,
     };
     // A kernel handle of ext4, xfs or btrfs and what seals it stay below 80 bytes.
     let file = FileId::from_bytes(vec![7; 80].into()).expect("an id");

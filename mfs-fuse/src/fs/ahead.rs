@@ -23,7 +23,7 @@ use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
 use tokio::sync::watch;
 
 use super::backing::Backing;
-use super::handle_map::{Fetched, Listed, OpenFile, OpenedHere, Opener};
+use super::handle_map::{Detail, Fetched, Listed, OpenFile, OpenedHere, Opener};
 use super::listing::LISTING_STRETCH;
 use super::process::Asker;
 use super::{MountedFs, Place, Request};
@@ -110,6 +110,12 @@ impl Missed {
     /// All were missed, as the directory is read: that counts as if it were due for the first time.
     pub(super) fn add_all(&mut self, now: Duration) -> Option<u32> {
         self.add_names(now, FIRST)
+    }
+
+    /// The last one does not count: no listing would have spared it, as its home does not let it be remembered.
+    pub(super) const fn discount(&mut self, _: Duration) -> Option<u32> {
+        self.names = self.names.saturating_sub(1);
+        None
     }
 
     /// The next one that is missed counts for all.
@@ -309,7 +315,7 @@ impl MountedFs {
         };
         let mut listed = before.filter(is_true).unwrap_or_default();
         let mut after = listed.fetched.as_ref().and_then(Fetched::last).unwrap_or(0);
-        let mut stretch = self.ask_for(open, asker, after).await?;
+        let mut stretch = self.ask_for(open, asker, after, Detail::Attributes).await?;
         for left in (0..entries.div_ceil(LISTING_STRETCH)).rev() {
             let going_on =
                 stretch.1.result.as_ref().ok().filter(|listing| !listing.end && left > 0);
@@ -318,7 +324,7 @@ impl MountedFs {
                 break;
             };
             // The home looks at the next stretch while this one is taken in, if the request leaves first.
-            let mut asking = std::pin::pin!(self.ask_for(open, asker, next));
+            let mut asking = std::pin::pin!(self.ask_for(open, asker, next, Detail::Attributes));
             let asking = poll_fn(|context| eager::at_once(|| asking.as_mut().poll(context)));
             let taking = self.take_in(open, asker, (after, stretch), &mut listed);
             let taking = taking.inspect(|_| self.unfinished.beside.send_modify(|_| {}));

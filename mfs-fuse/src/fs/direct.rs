@@ -18,6 +18,7 @@ use mfs::types::op::{Create, Operation, Outcome};
 use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, OpenFlags, OpenId};
 use smallvec::SmallVec;
 
+use super::acl;
 use super::backing::Origin;
 use super::cache::{Changing, NodeCache};
 use super::local::Local;
@@ -240,7 +241,12 @@ fn begin(
     let Touched { files, names } = Touched::by(operation)?;
     let files: Option<SmallVec<[InodeNo; 2]>> =
         files.into_iter().map(|file| export.number_of(file)).collect();
-    let mut held = changes.begin(&files?)?;
+    let files = files?;
+    let mut held = changes.begin(&files)?;
+    // Who holds the place of a directory may go by its permissions.
+    if operation.changes_permissions() && !files.iter().all(|ino| held.moves(*ino)) {
+        return None;
+    }
     // Nobody else changes the directories from now on: the kernel does not let programs of this mount, and mfsd waits.
     let victims =
         names.into_iter().filter_map(|(parent, name)| export.number_of_name(parent, name));
@@ -261,8 +267,10 @@ fn lets_run(operation: &Operation) -> Option<&FileId> {
         Operation::SetAttributes(set) => {
             set.set.mode.filter(|mode| mode & RUNS != 0).map(|_| &set.file)
         }
-        // An access control list.
-        Operation::SetXattr(set) => Some(&set.file),
+        // An access control list, or capabilities.
+        Operation::SetXattr(set) => acl::as_mode(&set.name, &set.value)
+            .is_none_or(|mode| mode & RUNS != 0)
+            .then_some(&set.file),
         _ => None,
     }
 }

@@ -53,7 +53,10 @@ impl MountedFs {
             return None;
         }
         let known = self.known_attr(ino).filter(|(attr, _)| !self.is_read_past(attr));
-        known.or_else(|| self.seen_attr(ino)).or_else(|| self.attr_meanwhile(asker, ino))
+        known
+            .or_else(|| self.seen_attr(ino))
+            .or_else(|| self.attr_meanwhile(asker, ino))
+            .or_else(|| self.known_permissions(asker, ino))
     }
 
     /// [`Self::readlink`] by what is remembered, or by a look.

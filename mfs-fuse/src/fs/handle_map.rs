@@ -48,6 +48,18 @@ pub struct Listed {
     pub coming: Option<Coming>,
     /// All that came since the beginning, to be remembered.
     pub collecting: Option<Collecting>,
+    /// What is asked for.
+    pub detail: Detail,
+}
+
+/// What a listing is to tell of each entry.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// Attributes, too, where they may be remembered.
+    #[default]
+    Attributes,
+    /// Its name alone: the directory has changed, but the files in it are remembered.
+    Names,
 }
 
 /// A stretch of a directory that is on its way.

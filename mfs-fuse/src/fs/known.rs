@@ -1,5 +1,5 @@
-//! What is answered from memory, on the thread that read the request: nothing here waits, sends a message,
-//! or reads `/proc`. `None` means that the request takes the usual way.
+//! What is answered from memory, on the thread that read the request: nothing here sends a message, and only
+//! `known_permissions` looks at the asker in `/proc`. `None` means that the request takes the usual way.
 //!
 //! Whether the asker may look, the kernel has decided before it asks, by the attributes and access control
 //! lists that were answered to it in the same system call.
@@ -218,6 +218,13 @@ impl MountedFs {
         Some((attr, time))
     }
 
+    /// The same of a directory, for a kernel that only checks whether the asker may use names in it.
+    pub(super) fn known_permissions(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
+        let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
+        let attr = self.cache.node(node).attr_to_check(since_boot(), home)?;
+        asker.only_uses_names().then_some((Attr { ino, ..attr }, Duration::ZERO))
+    }
+
     /// [`Self::readlink`] of what is remembered.
     pub fn known_target(&self, ino: InodeNo) -> Option<Bytes> {
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
@@ -251,7 +258,8 @@ impl MountedFs {
         }
         // It asks before each change of a name by who does not own the directory.
         let is_acl = name.as_bytes().starts_with(ACL_XATTRS);
-        if is_acl && self.attr_before((node, home)).is_some_and(|before| before.plain) {
+        let was_plain = || self.attr_before((node, home)).is_some_and(|before| before.plain);
+        if is_acl && (was_plain() || self.cache.node(node).lacks_acls(since_boot(), home)) {
             return Some(Err(Errno::NoData));
         }
         let look = |cache: &NodeCache, now| cache.xattr(now, asker.uid, home, name);

@@ -13,7 +13,7 @@ use super::ahead::Missed;
 use super::backing::Backing;
 use super::cache::{Collecting, Reached};
 use super::handle_map::{
-    Coming, Fetched, Fh, Handle, Listed, OpenFile, Opener, Stretch, SyntheticEntry,
+    Coming, Detail, Fetched, Fh, Handle, Listed, OpenFile, Opener, Stretch, SyntheticEntry,
 };
 use super::inode_map::Subject;
 use super::process::Asker;
@@ -159,23 +159,30 @@ impl MountedFs {
         open: &OpenFile,
         asker: Asker,
         after: u64,
+        detail: Detail,
     ) -> Result<Stretch, Errno> {
         if after == 0
-            && let Some(whole) = self.ask_for_whole(open, asker).await
+            && let Some(whole) = self.ask_for_whole(open, asker, detail).await
         {
             return Ok(whole);
         }
         let directory = op::Directory::Open(open.bring_home(asker).await?);
         // With the attributes, `ls -l` need not ask for each file; without a lease they are old at once.
-        let attributes =
-            self.cache.node(open.node).is_granting() && matches!(open.backing, Backing::Remote(_));
+        let attributes = detail == Detail::Attributes
+            && self.cache.node(open.node).is_granting()
+            && matches!(open.backing, Backing::Remote(_));
         let call = op::ReadDir { directory, cookie: after, limit: LISTING_STRETCH, attributes };
         Ok(self.ask_to_list(open, asker, call).await)
     }
 
     /// Asks for all of a small directory that its home does not know to be open, and need not. `None` if it is to be opened
     /// after all: in some file systems (overlays) only one open goes on where it has stopped, whatever is changed meanwhile.
-    async fn ask_for_whole(&self, open: &OpenFile, asker: Asker) -> Option<Stretch> {
+    async fn ask_for_whole(
+        &self,
+        open: &OpenFile,
+        asker: Asker,
+        detail: Detail,
+    ) -> Option<Stretch> {
         let Opener::Here(here) = &open.opener else { return None };
         let cache = self.cache.node(open.node);
         let is_possible = cache.is_granting()
@@ -185,7 +192,9 @@ impl MountedFs {
         if !is_possible || here.attr.as_ref()?.size > SMALL_DIRECTORY {
             return None;
         }
-        let stretch = self.ask_to_list(open, asker, whole(here.file.clone())).await;
+        let call =
+            op::ReadDir { attributes: detail == Detail::Attributes, ..whole(here.file.clone()) };
+        let stretch = self.ask_to_list(open, asker, call).await;
         let is_all =
             stretch.1.result.as_ref().map_or_else(|errno| is_away(*errno), |listing| listing.end);
         is_all.then_some(stretch)
@@ -209,10 +218,10 @@ impl MountedFs {
         let Some(after) = last.filter(|_| is_remote) else { return };
         let (sender, answer) = oneshot::channel();
         listed.coming = Some(Coming { after, answer });
-        let (fs, handle) = (Arc::clone(self), Arc::clone(handle));
+        let (fs, handle, detail) = (Arc::clone(self), Arc::clone(handle), listed.detail);
         tokio::spawn(async move {
             if let Some(open) = handle.as_open()
-                && let Ok(stretch) = fs.ask_for(open, asker, after).await
+                && let Ok(stretch) = fs.ask_for(open, asker, after, detail).await
                 && stretch.1.result.is_ok()
             // else who reads on asks himself: it may be over, as a signal
             {
@@ -233,10 +242,24 @@ impl MountedFs {
             Some(coming) => coming.answer.await.ok(),
             None => None,
         };
-        let stretch = match coming {
+        let cache = self.cache.node(open.node);
+        if after == 0
+            && matches!(open.backing, Backing::Remote(_))
+            && cache.describes_many(open.home)
+        {
+            listed.detail = Detail::Names;
+        }
+        let mut stretch = match coming {
             Some(stretch) => stretch,
-            None => self.ask_for(open, asker, after).await?,
+            None => self.ask_for(open, asker, after, listed.detail).await?,
         };
+        if listed.detail == Detail::Names
+            && let Ok(listing) = &stretch.1.result
+            && !cache.describes_most(open.home, &listing.entries)
+        {
+            listed.detail = Detail::Attributes;
+            stretch = self.ask_for(open, asker, after, listed.detail).await?;
+        }
         self.take_in(open, asker, (after, stretch), listed).await
     }
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Call, DeviceNumber, Entry};
-use mfs::types::{Attr, Errno, FileKind, FileName, InodeNo, NodeId, RenameFlags};
+use mfs::types::{Attr, Errno, FileKind, FileName, InodeNo, Leases, NodeId, RenameFlags};
 
 use super::ahead::Missed;
+use super::backing::Backing;
 use super::cache::{Changing, NamedAt};
 use super::inode_map::Subject;
 use super::known::Believed;
@@ -90,6 +91,10 @@ impl MountedFs {
             }
         };
         cache.note_lookup(since_boot(), stamp, place.reached(), name, &answer);
+        let wanted = if answer.result.is_ok() { Leases::ATTRIBUTES } else { Leases::DIRECTORY };
+        if matches!(place.backing, Backing::Remote(_)) && !answer.leases.contains(wanted) {
+            cache.missed(since_boot(), place.home, Missed::discount);
+        }
         self.cache.trim();
         if place.is_root {
             self.note_point(place.node, name, &answer.result);

@@ -82,6 +82,19 @@ const MOST_LOOKS: usize = FALLS_ASLEEP + 500;
 /// Most ancestors looked at: a loop through a reused number must end.
 const MAX_ANCESTORS: usize = 1_024;
 
+/// System calls by what they do with a name.
+const OPENS: [i64; 4] = [libc::SYS_open, libc::SYS_creat, libc::SYS_openat, libc::SYS_openat2];
+const RENAMES: [i64; 3] = [libc::SYS_rename, libc::SYS_renameat, libc::SYS_renameat2];
+const MAKES: [i64; 6] = [
+    libc::SYS_mkdir,
+    libc::SYS_mkdirat,
+    libc::SYS_link,
+    libc::SYS_linkat,
+    libc::SYS_symlink,
+    libc::SYS_symlinkat,
+];
+const REMOVES: [i64; 3] = [libc::SYS_unlink, libc::SYS_unlinkat, libc::SYS_rmdir];
+
 // === impl Asker ===
 
 impl Asker {
@@ -176,15 +189,20 @@ impl Asker {
 
     /// Whether the thread is in rename(2). `false` also where it cannot be read.
     pub fn is_in_rename(self) -> bool {
-        const RENAMES: [i64; 3] = [libc::SYS_rename, libc::SYS_renameat, libc::SYS_renameat2];
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| RENAMES.contains(&call))
     }
 
     /// Whether the thread is in open(2) or its like. `false` also where it cannot be read.
     pub fn is_in_open(self) -> bool {
-        const OPENS: [i64; 4] =
-            [libc::SYS_open, libc::SYS_creat, libc::SYS_openat, libc::SYS_openat2];
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| OPENS.contains(&call))
+    }
+
+    /// Whether the thread opens, makes, renames or removes something, which tells it no attributes. `false` also where it cannot
+    /// be read.
+    pub fn only_uses_names(self) -> bool {
+        let calls = [&OPENS[..], &MAKES, &RENAMES, &REMOVES];
+        self.tid != 0
+            && self.system_call().is_some_and(|(call, _)| calls.iter().any(|of| of.contains(&call)))
     }
 
     /// Whether the thread is in getdents(2). `true` also where it cannot be read.

@@ -81,6 +81,7 @@ impl MountedFs {
             btime: None,
             plain: false,
             noatime: false,
+            owns_name: false,
         };
         match subject {
             Subject::Top => {

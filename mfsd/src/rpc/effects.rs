@@ -4,7 +4,7 @@
 
 use mfs::types::op::{Directory, Entry, Operation, Outcome};
 use mfs::types::{
-    Access, Errno, FileId, FileKind, FileName, Leases, OpenFlags, OpenId, RenameFlags, XattrName,
+    Access, Errno, FileId, FileKind, FileName, Leases, OpenFlags, OpenId, RenameFlags,
 };
 use mfs::wire::Failure;
 use smallvec::{SmallVec, smallvec};
@@ -109,6 +109,9 @@ const REMOVED: Leases = BOTH.union(Leases::PLACE);
 impl<'a> Effects<'a> {
     /// Those of an operation that a mount of this node (`local`) or another asks for.
     pub(super) fn of(operation: &'a Operation, local: bool) -> Self {
+        // Who holds the place of a directory may go by its permissions.
+        let set =
+            if operation.changes_permissions() { PERMISSIONS | Leases::PLACE } else { ATTRIBUTES };
         match operation {
             Operation::Lookup(op) => Self {
                 attributes: Some(Told::Answered),
@@ -118,12 +121,7 @@ impl<'a> Effects<'a> {
             Operation::GetAttr(op) => Self::of_file(subject(&op.file, op.open)),
             Operation::SetAttributes(op) => {
                 let file = subject(&op.file, op.open);
-                let admits = op.set.mode.is_some() || op.set.uid.is_some() || op.set.gid.is_some();
-                let changed = match () {
-                    () if op.set.size.is_some() => CONTENTS,
-                    () if admits => PERMISSIONS,
-                    () => ATTRIBUTES,
-                };
+                let changed = if op.set.size.is_some() { CONTENTS | set } else { set };
                 let lengthens = op.set.size.map(|_| file);
                 // What is open for writing nobody has opened so.
                 let cuts_off = op.set.size.filter(|_| op.open.is_none()).map(|_| &op.file);
@@ -199,9 +197,9 @@ impl<'a> Effects<'a> {
                 telling_error: Some(Errno::NoData),
                 ..Self::of_file(Subject::File(&op.file))
             },
-            Operation::SetXattr(op) => Self::of_xattr(&op.file, &op.name),
+            Operation::SetXattr(op) => Self::of_xattr(&op.file, set),
             Operation::ListXattr(op) => Self::of_file(Subject::File(&op.file)),
-            Operation::RemoveXattr(op) => Self::of_xattr(&op.file, &op.name),
+            Operation::RemoveXattr(op) => Self::of_xattr(&op.file, set),
             Operation::ReadDir(op) => Self {
                 directories: smallvec![match &op.directory {
                     Directory::Open(open) => Subject::Open(*open),
@@ -289,9 +287,7 @@ impl<'a> Effects<'a> {
         Self { attributes: Some(Told::Of(file)), ..Self::default() }
     }
 
-    fn of_xattr(file: &'a FileId, name: &XattrName) -> Self {
-        let admits = name.as_bytes().starts_with(b"system.posix_acl");
-        let changed = if admits { PERMISSIONS } else { ATTRIBUTES };
+    fn of_xattr(file: &'a FileId, changed: Leases) -> Self {
         Self { changes: smallvec![(Subject::File(file), changed)], ..Self::default() }
     }
 

@@ -137,7 +137,7 @@ impl FakeTree {
         let ino = self.0.files.lock().get(name).map(|file| file.ino);
         let mut changes = self.0.changes.lock();
         match ino {
-            Some(ino) => changes.others.push(Changed { ino, names: false }),
+            Some(ino) => changes.others.push(Changed { ino, names: false, itself: true }),
             None => changes.anything = true,
         }
         drop(changes);
@@ -246,6 +246,7 @@ fn attr(file: &FakeFile) -> Attr {
         btime: None,
         plain: false,
         noatime: false,
+        owns_name: true,
     }
 }
 

@@ -317,7 +317,11 @@ impl<T: Tree> FilesService<T> {
 
     /// The features of the protocol that this node has.
     fn features(&self) -> u64 {
-        let defers = if self.dispatch.tree.may_be_told_later() { features::DEFERS } else { 0 };
+        let defers = if self.dispatch.tree.may_be_told_later() {
+            features::DEFERS
+        } else {
+            features::UNDEFERRED
+        };
         let remembering = features::REMEMBERING | features::DIRECT | defers;
         let leases = if self.dispatch.tree.is_watchable() { remembering } else { 0 };
         let releases = features::RELEASES;

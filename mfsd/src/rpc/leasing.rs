@@ -420,9 +420,10 @@ impl<T: Tree> Dispatch<T> {
         // Its names are what their bytes say if those of the directory are that it is in.
         let empty = empty.filter(|_| !directories.is_empty());
         let empty = empty.map(|ino| (ino, Leases::DIRECTORY | defers(ino)));
+        let permissions = self.permissions_in(session, answer).filter(|ino| attributes == [*ino]);
         let (last, guard, written) = match guarded {
             Some(Wish { touch, guard, written }) => (Some(touch), guard, written),
-            None => (None, None, None),
+            None => (permissions.map(|ino| (ino, Leases::PLACE)), None, None),
         };
         let wishes: Vec<Touch> = wishes.chain(empty).chain(last).collect();
         let mut granted = reading.grant_guarded(session.id, own, &wishes, guard);
@@ -462,6 +463,7 @@ impl<T: Tree> Dispatch<T> {
             true => Leases::WRITE_BEHIND,
             false => Leases::empty(),
         };
+        let more = if told { more - Leases::PLACE } else { more };
         Granted { leases: bits(all(names), told) | behind | more | empty, changed }
     }
 

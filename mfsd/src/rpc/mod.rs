@@ -48,6 +48,7 @@ mod opens_of;
 mod parked;
 #[cfg(test)]
 mod peers_tests;
+mod permissions;
 mod reply_cache;
 mod route;
 mod run;

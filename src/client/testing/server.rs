@@ -85,6 +85,7 @@ pub(crate) fn entry(name: &str) -> Entry {
         btime: None,
         plain: false,
         noatime: false,
+        owns_name: true,
     };
     Entry { file: file(name), attr }
 }

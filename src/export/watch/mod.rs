@@ -52,6 +52,8 @@ pub struct Changed {
     pub ino: InodeNo,
     /// Not only its attributes: the names in it, too.
     pub names: bool,
+    /// Otherwise than by the names in it: it may have other permissions, or another name.
+    pub itself: bool,
 }
 
 /// A watched file that another process has opened or closed.

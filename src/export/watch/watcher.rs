@@ -263,8 +263,9 @@ impl Watcher {
                     () if is_direct && !is_written => &mut directly,
                     () => &mut others,
                 };
-                for (fid, names) in touched(event, is_own) {
-                    *by.entry(fid).or_insert(false) |= names;
+                for (fid, (names, itself)) in touched(event, is_own) {
+                    let so_far = by.entry(fid).or_insert((false, false));
+                    *so_far = (so_far.0 | names, so_far.1 | itself);
                 }
             }
             // The kernel stops where the next one has no room, or there is none.
@@ -277,10 +278,10 @@ impl Watcher {
             self.own_at.store(milliseconds(), Ordering::Relaxed);
         }
         let marks = self.marks.lock();
-        let changed = |((fsid, handle), names): (Fid, bool)| {
+        let changed = |((fsid, handle), (names, itself)): (Fid, (bool, bool))| {
             let fs = marks.named(fsid)?;
             let ino: InodeNo = numbers.of(&Identity::Handle(fs, &handle));
-            Some(Changed { ino, names })
+            Some(Changed { ino, names, itself })
         };
         changes.others = others.into_iter().filter_map(changed).collect();
         changes.own = own.into_iter().filter_map(changed).collect();
@@ -381,8 +382,8 @@ fn using(event: &Event) -> Option<(Fid, i32, u64)> {
     Some((file, event.pid, bits))
 }
 
-/// The files that an event concerns, and whether names in them.
-fn touched(event: Event, own: bool) -> impl Iterator<Item = (Fid, bool)> {
+/// The files that an event concerns; whether names in them, and whether themselves.
+fn touched(event: Event, own: bool) -> impl Iterator<Item = (Fid, (bool, bool))> {
     const NAMES: u64 =
         libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVED_FROM | libc::FAN_MOVED_TO;
     let Event { mask, directory, file, .. } = event;
@@ -400,8 +401,8 @@ fn touched(event: Event, own: bool) -> impl Iterator<Item = (Fid, bool)> {
         (false, Some(file)) => (None, Some(file)),
         (false, None) => (None, directory),
     };
-    let file = file.filter(|_| changed).map(|file| (file, removed_directory));
-    parent.map(|parent| (parent, true)).into_iter().chain(file)
+    let file = file.filter(|_| changed).map(|file| (file, (removed_directory, true)));
+    parent.map(|parent| (parent, (true, false))).into_iter().chain(file)
 }
 
 fn most_files() -> usize {

@@ -151,11 +151,11 @@ fn attr() -> impl Strategy<Value = Attr> {
     let what = (ino(), kind(), mode(), any::<u32>(), any::<u32>(), any::<u32>());
     let size = (any::<u64>(), any::<u64>(), any::<u32>(), any::<(u32, u32)>());
     let times = (timestamp(), timestamp(), timestamp(), option::of(timestamp()));
-    (what, size, (times, any::<(bool, bool)>())).prop_map(
+    (what, size, (times, any::<(bool, bool, bool)>())).prop_map(
         |(
             (ino, kind, mode, nlink, uid, gid),
             (size, blocks, block_size, rdev),
-            ((atime, mtime, ctime, btime), (plain, noatime)),
+            ((atime, mtime, ctime, btime), (plain, noatime, owns_name)),
         )| Attr {
             ino,
             kind,
@@ -173,6 +173,7 @@ fn attr() -> impl Strategy<Value = Attr> {
             btime,
             plain,
             noatime,
+            owns_name,
         },
     )
 }

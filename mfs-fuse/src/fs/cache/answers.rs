@@ -12,7 +12,7 @@ use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, OpenFlags, XattrName};
 
 use super::deferred::KeptNames;
 use super::memory::{Memory, bare};
-use super::node::{Collecting, NodeCache, Reached};
+use super::node::{Collecting, Inner, NodeCache, Reached};
 use super::proofs::Proven;
 
 // === impl NodeCache ===
@@ -23,6 +23,9 @@ impl NodeCache {
         let Ok(attr) = &answer.result else { return };
         self.note(now, stamp, attr.ino, answer.leases & Leases::ATTRIBUTES, |memory| {
             memory.set_attr(attr);
+        });
+        self.note(now, stamp, attr.ino, answer.leases & Leases::PLACE, |memory| {
+            memory.set_permissions(attr);
         });
     }
 
@@ -86,7 +89,10 @@ impl NodeCache {
         });
         if let Some(entry) = found {
             let leases = answer.leases & Leases::ATTRIBUTES;
-            self.note(now, stamp, entry.attr.ino, leases, |memory| memory.set_attr(&entry.attr));
+            self.note(now, stamp, entry.attr.ino, leases, |memory| {
+                memory.set_attr(&entry.attr);
+                memory.set_lasting(parent, file, &[(name, entry)]);
+            });
             self.found_again(now, stamp, (entry.attr.ino, leases), (parent, name));
         }
     }
@@ -145,37 +151,19 @@ impl NodeCache {
         leases: Leases,
         collecting: &mut Option<Collecting>,
     ) {
-        let Reached { home: ino, file } = directory;
         self.with(|inner| {
-            if leases.contains(Leases::ATTRIBUTES) {
-                let leased = listing.entries.iter().filter(|listed| !listed.unleased);
-                for entry in leased.filter_map(|listed| listed.entry.as_ref()) {
-                    inner.note(now, stamp, entry.attr.ino, Leases::ATTRIBUTES, |memory| {
-                        memory.set_attr(&entry.attr);
-                    });
-                }
+            let mut described = Vec::new();
+            for listed in listing.entries.iter().filter(|listed| !listed.unleased) {
+                let Some(entry) = &listed.entry else { continue };
+                inner.note(now, stamp, entry.attr.ino, leases & Leases::ATTRIBUTES, |memory| {
+                    memory.set_attr(&entry.attr);
+                    described.push((&listed.name, entry));
+                });
             }
-            let Some(mut collected) = collecting.take() else { return };
-            let mut granted = false;
-            let names = leases & (Leases::DIRECTORY | Leases::WRITE_BEHIND);
-            inner.note(now, stamp, ino, names, |memory| {
-                memory.reach(ino, file);
-                collected.version = memory.add_stretch(ino, collected.version, &listing.entries);
-                granted = true;
+            *collecting = collecting.take().and_then(|so_far| {
+                inner.collect((now, stamp), directory, (listing, leases), so_far)
             });
-            if !granted {
-                return;
-            }
-            if names.contains(Leases::WRITE_BEHIND) {
-                inner.kept_names.insert(ino, KeptNames::new(file, now));
-            }
-            collected.entries.extend(bare(&listing.entries));
-            if listing.end {
-                collected.entries.shrink_to_fit();
-                inner.memory.complete(ino, collected.version, Arc::new(collected.entries));
-            } else {
-                *collecting = Some(collected);
-            }
+            inner.memory.set_lasting(directory.home, directory.file, &described);
         });
     }
 
@@ -205,5 +193,39 @@ impl NodeCache {
         if !leases.is_empty() {
             self.with(|inner| inner.note(now, stamp, ino, leases, store));
         }
+    }
+}
+
+// === impl Inner ===
+
+impl Inner {
+    /// Adds a stretch of a directory to those before it. Gives them back if more are to come, and they may be remembered.
+    fn collect(
+        &mut self,
+        (now, stamp): (Duration, Stamp),
+        Reached { home: ino, file }: Reached<'_>,
+        (listing, leases): (&Listing, Leases),
+        mut collected: Collecting,
+    ) -> Option<Collecting> {
+        let mut granted = false;
+        let names = leases & (Leases::DIRECTORY | Leases::WRITE_BEHIND);
+        self.note(now, stamp, ino, names, |memory| {
+            memory.reach(ino, file);
+            collected.version = memory.add_stretch(ino, collected.version, &listing.entries);
+            granted = true;
+        });
+        if !granted {
+            return None;
+        }
+        if names.contains(Leases::WRITE_BEHIND) {
+            self.kept_names.insert(ino, KeptNames::new(file, now));
+        }
+        collected.entries.extend(bare(&listing.entries));
+        if !listing.end {
+            return Some(collected);
+        }
+        collected.entries.shrink_to_fit();
+        self.memory.complete(ino, collected.version, Arc::new(collected.entries));
+        None
     }
 }

@@ -11,7 +11,8 @@ use mfs::types::op::Entry;
 use mfs::types::{Attr, FileId, FileName, InodeNo, Leases, RenameFlags};
 
 use super::deferred::KeptNames;
-use super::memory::{Memory, Name};
+use super::directory::Name;
+use super::memory::Memory;
 use super::node::{NodeCache, Reached};
 use super::{Key, WriteBehind};
 

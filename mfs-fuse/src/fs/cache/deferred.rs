@@ -12,7 +12,7 @@ use mfs::types::{FileId, FileName, InodeNo, Leases};
 use mfs::wire::features;
 
 use super::change::Changing;
-use super::memory::Name;
+use super::directory::Name;
 use super::node::{Inner, NodeCache, Reached};
 
 /// How long the lease to keep back changes of names is kept that nobody uses.
@@ -111,8 +111,7 @@ impl Deferred {
         if let Some(attributes) = self.attributes.take() {
             attributes.end(now, answer);
         }
-        let named = |entry: &Entry| Name::File(entry.file.detached(), entry.attr.ino);
-        self.outcome = answer.result.is_ok().then(|| (now, file.map_or(Name::Absent, named)));
+        self.outcome = answer.result.is_ok().then(|| (now, file.map_or(Name::Absent, Name::from)));
     }
 }
 

@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mfs::types::op::{DirEntry, Entry};
-use mfs::types::{Attr, FileId, FileName, InodeNo, Leases, XattrName};
+use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, Leases, XattrName};
 
 use super::contents::Contents;
+use super::directory::{Directory, Name, Tenure, Tenures};
 use super::pattern::Plan;
+use super::permissions::Permissions;
 use super::proofs::{Proofs, Proven};
 
 /// Longest value of an extended attribute that is remembered: access control lists and capabilities are
@@ -20,10 +22,8 @@ const LONGEST_XATTR: usize = 1_024;
 /// Most extended attributes remembered of a file, those included that it does not have.
 const MOST_XATTRS: usize = 16;
 
-/// About what a file, a name and an entry of a listing take beside their bytes; a file has places in several tables, too.
+/// About what a file takes beside its bytes; it has places in several tables, too.
 const FILE_BYTES: usize = size_of::<Remembered>() + 128;
-const NAME_BYTES: usize = size_of::<(FileName, Name)>() * 3 / 2;
-const ENTRY_BYTES: usize = size_of::<DirEntry>() + 32;
 
 /// Everything remembered of a node.
 #[derive(Debug, Default)]
@@ -36,19 +36,22 @@ pub(super) struct Memory {
     /// About what it takes without contents, and what those take.
     bytes: usize,
     content_bytes: usize,
+    /// Counts versions of directories, and tenures.
     last_version: u64,
 }
 
 #[derive(Debug, Default)]
 struct Remembered {
     attr: Option<Attr>,
+    tenure: Option<Tenure>,
     target: Option<Bytes>,
     /// Values by name; `None`: there is none.
     xattrs: Vec<(XattrName, Option<Bytes>)>,
     xattr_names: Option<Bytes>,
     /// It has no extended attributes.
     is_plain: bool,
-    directory: Option<Directory>,
+    directory: Option<Box<Directory>>,
+    permissions: Option<Box<Permissions>>,
     contents: Option<Contents>,
     /// Who may open it again.
     proofs: Proofs,
@@ -58,31 +61,6 @@ struct Remembered {
     used: bool,
     /// Read since then.
     was_read: bool,
-}
-
-/// The names of a directory, as far as they are known.
-#[derive(Debug, Default)]
-struct Directory {
-    /// By which id it was reached when they were. Its home may show it at several places (bind mounts), and from each its
-    /// names lead elsewhere.
-    reached: Option<FileId>,
-    /// Another one after each change.
-    version: u64,
-    names: HashMap<FileName, Name>,
-    /// Names that are not known are not there.
-    is_complete: bool,
-    listing: Option<Arc<Vec<DirEntry>>>,
-}
-
-/// What stands behind a name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Name {
-    /// Nothing.
-    Absent,
-    /// This file.
-    File(FileId, InodeNo),
-    /// Something that was not looked at.
-    Unknown,
 }
 
 // === impl Memory ===
@@ -111,15 +89,22 @@ impl Memory {
 
     /// Drops what lies under these leases.
     pub(super) fn drop_under(&mut self, ino: InodeNo, leases: Leases) {
+        let mut has_names = true;
+        if leases.contains(Leases::DIRECTORY) {
+            self.work_on(ino, |known, tenures| has_names = known.lose(tenures));
+        }
         let Some(file) = self.files.get_mut(&ino) else { return };
         if leases.contains(Leases::ATTRIBUTES) {
-            file.attr = None;
+            (file.attr, file.tenure) = (None, None);
             file.target = None;
             file.xattrs = Vec::new();
             file.xattr_names = None;
             file.is_plain = false;
         }
-        if leases.contains(Leases::DIRECTORY) {
+        if leases.contains(Leases::PLACE) {
+            file.permissions = None;
+        }
+        if !has_names {
             file.directory = None;
         }
         if leases.contains(Leases::HANDLE) {
@@ -167,6 +152,10 @@ impl Memory {
 
     pub(super) fn attr(&mut self, ino: InodeNo) -> Option<Attr> {
         self.get(ino)?.attr.clone()
+    }
+
+    pub(super) fn permissions(&mut self, ino: InodeNo) -> Option<&mut Permissions> {
+        self.get(ino)?.permissions.as_deref_mut()
     }
 
     /// So many bytes of a file, or up to its end.
@@ -217,20 +206,31 @@ impl Memory {
     /// another one is forgotten.
     pub(super) fn reach(&mut self, directory: InodeNo, file: &FileId) {
         if !self.is_reached(directory, file) {
-            let reached = Some(file.detached());
-            self.make(directory).directory = Some(Directory { reached, ..Directory::default() });
+            self.make(directory).directory = Some(Box::new(Directory::reached_by(file)));
             self.weigh(directory);
         }
     }
 
     /// What stands behind a name, if that is known.
     pub(super) fn name(&mut self, directory: InodeNo, name: &FileName) -> Option<Name> {
-        let directory = self.get(directory)?.directory.as_ref()?;
-        match directory.names.get(name) {
-            Some(found) => Some(found.clone()),
-            None if directory.is_complete => Some(Name::Absent),
-            None => None,
-        }
+        self.get(directory)?;
+        self.look_into(directory, |known, tenures| known.name(name, tenures))?
+    }
+
+    /// The same, if that does not rest on the directory's lease.
+    pub(super) fn lasting_name(&mut self, directory: InodeNo, name: &FileName) -> Option<Name> {
+        self.get(directory)?;
+        self.look_into(directory, |known, tenures| known.lasting_name(name, tenures))?
+    }
+
+    /// Looks at what is known of a directory, which is no use of it.
+    pub(super) fn look_into<T>(
+        &self,
+        directory: InodeNo,
+        look: impl FnOnce(&Directory, Tenures<'_>) -> T,
+    ) -> Option<T> {
+        let known = self.files.get(&directory)?.directory.as_ref()?;
+        Some(look(known, &|ino| self.files.get(&ino)?.tenure))
     }
 
     /// The version of what is known of a directory, as [`Self::add_stretch`] says it.
@@ -244,9 +244,17 @@ impl Memory {
     }
 
     pub(super) fn set_attr(&mut self, attr: &Attr) {
+        self.last_version += 1;
+        let new = Tenure::new(self.last_version);
         let file = self.make(attr.ino);
+        file.tenure = file.tenure.or(new);
         file.attr = Some(attr.clone());
         file.is_plain |= attr.plain;
+        self.weigh(attr.ino);
+    }
+
+    pub(super) fn set_permissions(&mut self, attr: &Attr) {
+        self.make(attr.ino).permissions = Some(Box::new(Permissions::new(attr)));
         self.weigh(attr.ino);
     }
 
@@ -304,26 +312,37 @@ impl Memory {
 
     /// Notes what an answer said of a name.
     pub(super) fn set_name(&mut self, directory: InodeNo, name: &FileName, found: Option<&Entry>) {
-        let name = name.detached();
-        let found = found.map_or(Name::Absent, own_entry);
-        self.make(directory).directory.get_or_insert_default().names.insert(name, found);
-        self.weigh(directory);
+        self.work_on(directory, |known, _| known.set(name, found.map_or(Name::Absent, Name::from)));
+    }
+
+    /// Notes names whose attributes were just stored from the same answer.
+    pub(super) fn set_lasting(
+        &mut self,
+        directory: InodeNo,
+        file: &FileId,
+        names: &[(&FileName, &Entry)],
+    ) {
+        // An overlay may part one name of a file from the others, and then speaks of another file.
+        let is_alone = |attr: &Attr| attr.nlink == 1 || attr.kind == FileKind::Directory;
+        let mut names = names
+            .iter()
+            .filter(|(_, entry)| entry.attr.owns_name && is_alone(&entry.attr))
+            .peekable();
+        if names.peek().is_some() && self.version(directory).is_none() {
+            self.reach(directory, file);
+        }
+        if self.is_reached(directory, file) {
+            self.work_on(directory, |known, tenures| {
+                names.for_each(|(name, entry)| known.set_lasting(name, entry, tenures));
+            });
+        }
     }
 
     /// Corrects a name after a change of one's own: what was fetched of the listing is old.
     pub(super) fn change_name(&mut self, directory: InodeNo, name: &FileName, found: Name) {
         self.last_version += 1;
         let version = self.last_version;
-        let Some(file) = self.files.get_mut(&directory) else { return };
-        let Some(known) = &mut file.directory else { return };
-        known.version = version;
-        known.listing = None;
-        if found == Name::Absent && known.is_complete {
-            known.names.remove(name);
-        } else {
-            known.names.insert(name.detached(), found);
-        }
-        self.weigh(directory);
+        self.work_on(directory, |known, _| known.change(name, found, version));
     }
 
     /// Notes a stretch of a directory. The first one (`version` 0) begins a listing; says its version, to
@@ -341,13 +360,9 @@ impl Memory {
             known.version = new;
         }
         let version = if version == 0 { known.version } else { version };
-        for entry in entries {
-            let found = entry.entry.as_ref().map_or(Name::Unknown, own_entry);
-            if found != Name::Unknown || !known.names.contains_key(&entry.name) {
-                known.names.insert(entry.name.detached(), found);
-            }
-        }
-        self.weigh(directory);
+        self.work_on(directory, |known, tenures| {
+            entries.iter().for_each(|entry| known.set_listed(entry, tenures));
+        });
         version
     }
 
@@ -359,20 +374,24 @@ impl Memory {
         version: u64,
         listing: Arc<Vec<DirEntry>>,
     ) {
-        let Some(file) = self.files.get_mut(&directory) else { return };
-        let Some(known) = file.directory.as_mut().filter(|known| known.version == version) else {
-            return;
-        };
-        known.is_complete = true;
-        known.names.retain(|_, name| *name != Name::Absent);
-        known.listing = Some(listing);
-        self.weigh(directory);
+        if self.version(directory) == Some(version) {
+            self.work_on(directory, |known, _| known.complete(listing));
+        }
     }
 
     /// A directory is new, and has no names.
     pub(super) fn set_empty(&mut self, directory: InodeNo) {
         let version = self.add_stretch(directory, 0, &[]);
         self.complete(directory, version, Arc::default());
+    }
+
+    /// Changes what is known of a directory, if anything is.
+    fn work_on(&mut self, directory: InodeNo, work: impl FnOnce(&mut Directory, Tenures<'_>)) {
+        let known = self.files.get_mut(&directory).and_then(|file| file.directory.take());
+        let Some(mut known) = known else { return };
+        work(&mut known, &|ino| self.files.get(&ino)?.tenure);
+        self.files.entry(directory).and_modify(|file| file.directory = Some(known));
+        self.weigh(directory);
     }
 
     fn get(&mut self, ino: InodeNo) -> Option<&mut Remembered> {
@@ -417,6 +436,7 @@ impl Remembered {
             && self.xattrs.is_empty()
             && self.xattr_names.is_none()
             && self.directory.is_none()
+            && self.permissions.is_none()
             && self.contents.is_none()
             && self.proofs.weight() == 0
     }
@@ -424,15 +444,13 @@ impl Remembered {
     fn weight(&self) -> usize {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let xattrs: usize = self.xattrs.iter().map(|(_, value)| 128 + length(value)).sum();
-        let directory = self.directory.as_ref().map_or(0, |directory| {
-            let listed = directory.listing.as_ref().map_or(0, |listing| listing.len());
-            directory.names.len() * (NAME_BYTES + 64) + listed * ENTRY_BYTES
-        });
+        let directory = self.directory.as_deref().map_or(0, Directory::weight);
         FILE_BYTES
             + length(&self.target)
             + length(&self.xattr_names)
             + xattrs
             + directory
+            + self.permissions.as_deref().map_or(0, size_of_val)
             + self.proofs.weight()
     }
 }
@@ -444,10 +462,6 @@ fn line_up(queue: &mut VecDeque<InodeNo>, files: &HashMap<InodeNo, Box<Remembere
         let mut seen = HashSet::new();
         queue.retain(|known| (files.contains_key(known) || *known == ino) && seen.insert(*known));
     }
-}
-
-fn own_entry(entry: &Entry) -> Name {
-    Name::File(entry.file.detached(), entry.attr.ino)
 }
 
 /// Entries of a listing as they are remembered: without ids and attributes, which have their own place.

@@ -12,6 +12,8 @@ mod answers;
 mod change;
 mod contents;
 mod deferred;
+mod directory;
+mod entries;
 mod followed;
 mod handles;
 mod idle;
@@ -20,6 +22,7 @@ mod memory;
 mod names;
 mod node;
 mod pattern;
+mod permissions;
 mod proofs;
 mod room;
 mod spare;
@@ -70,7 +73,8 @@ const OF_NAMES: u64 = features::LEASES
     | features::CHANGES
     | features::PLACES
     | features::DIRECT
-    | features::LISTS;
+    | features::LISTS
+    | features::UNDEFERRED;
 
 /// How often it is looked how much room there is for those.
 const ROOM_LOOK: Duration = Duration::from_secs(2);
@@ -222,7 +226,7 @@ impl LeaseKeeper for Cache {
         if *self.direct.read() == Some(node) {
             OF_NAMES
         } else {
-            features::REMEMBERING | features::DEFERS
+            features::REMEMBERING | features::DEFERS | features::UNDEFERRED
         }
     }
 

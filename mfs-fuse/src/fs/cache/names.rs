@@ -16,7 +16,8 @@ use mfs::lease::{Holder, Stamp};
 use mfs::types::{FileName, InodeNo, Leases};
 use smallvec::SmallVec;
 
-use super::memory::{Memory, Name};
+use super::directory::Name;
+use super::memory::Memory;
 use super::node::{Inner, NodeCache};
 use super::squashed::Permission;
 
@@ -129,7 +130,7 @@ impl NodeCache {
         let Inner { holder, memory, names, .. } = &mut *inner;
         if !is_for_all
             || !holder.holds(now, file, Leases::ATTRIBUTES)
-            || !leads(now, (holder, memory), &at, file)
+            || !self.leads(now, (holder, memory), &at, file)
         {
             return Duration::ZERO;
         }
@@ -156,7 +157,7 @@ impl NodeCache {
             if holder.has_kept(now, name.stamp, file, Leases::ATTRIBUTES) {
                 continue;
             }
-            if !leads(now, (holder, memory), &name.at, file) {
+            if !self.leads(now, (holder, memory), &name.at, file) {
                 doubts.push(name.at.clone());
             } else if is_leased {
                 name.stamp = holder.stamp();
@@ -224,18 +225,17 @@ impl NodeCache {
     ) {
         self.inner.lock().names.renamed(file, from, to);
     }
-}
 
-/// Whether a name is known to lead to a file now.
-fn leads(
-    now: Duration,
-    (holder, memory): (&Holder, &mut Memory),
-    at: &NamedAt,
-    file: InodeNo,
-) -> bool {
-    let is_file = |name| matches!(name, Name::File(_, found) if found == file);
-    holder.holds(now, at.home, Leases::DIRECTORY)
-        && memory.name(at.home, &at.name).is_some_and(is_file)
+    /// Whether a name is known to lead to a file now.
+    fn leads(
+        &self,
+        now: Duration,
+        known: (&Holder, &mut Memory),
+        at: &NamedAt,
+        file: InodeNo,
+    ) -> bool {
+        matches!(self.usable(now, known, at.home, &at.name), Some(Name::File(_, found)) if found == file)
+    }
 }
 
 #[cfg(test)]

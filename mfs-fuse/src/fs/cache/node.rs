@@ -14,9 +14,10 @@ use mfs::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo, Leases, Xattr
 use mfs::wire::{MAX_OPENED, features};
 
 use super::deferred::KeptNames;
+use super::directory::Name;
 use super::followed::{Followed, MOMENT};
 use super::lent::{Lent, Numbers};
-use super::memory::{Memory, Name};
+use super::memory::Memory;
 use super::names::{NamedAt, Names};
 use super::pattern::Plan;
 use super::proofs::Proven;
@@ -504,17 +505,8 @@ impl NodeCache {
         })
     }
 
-    fn name(&self, now: Duration, uid: u32, parent: Reached<'_>, name: &FileName) -> Option<Name> {
-        let Reached { home, file } = parent;
-        if !self.permits(now, uid, home, Permission::Search) {
-            return None;
-        }
-        self.known(now, (home, Leases::DIRECTORY), |memory| {
-            if memory.is_reached(home, file) { memory.name(home, name) } else { None }
-        })
-    }
-
-    fn known<T>(
+    /// Looks at what is remembered under these leases, if they may be used.
+    pub(super) fn known<T>(
         &self,
         now: Duration,
         (ino, leases): Touch,

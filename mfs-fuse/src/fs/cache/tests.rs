@@ -63,6 +63,7 @@ fn entry(number: u64, size: u64) -> Entry {
         btime: None,
         plain: false,
         noatime: false,
+        owns_name: true,
     };
     Entry { file, attr }
 }
@@ -501,4 +502,21 @@ fn a_node_that_is_met_between_two_looks_has_its_room_at_once() {
     cache.room.lock().0 = 4 << 30;
     let met = cache.node(mfs::types::NodeId::from_digest([1; 32]));
     assert_eq!(met.room.load(std::sync::atomic::Ordering::Relaxed), 2 << 30);
+}
+
+#[test]
+fn a_name_outlasts_the_lease_of_its_directory_but_not_that_of_its_file() {
+    let node = node(true);
+    let lease = |number| {
+        node.note_attr(NOW, node.stamp(), &answer(Ok(entry(number, 0).attr), Leases::ATTRIBUTES));
+    };
+    list(&node, &["a", "b"]);
+    node.recall(NOW, &[(ino(1), BOTH), (ino(11), Leases::ATTRIBUTES)]);
+    assert_eq!(found(&node, "a"), None, "another node may have put off its removal");
+    lease(1);
+    lease(11);
+    let all = || ["a", "b", "c"].map(|name| found(&node, name));
+    assert_eq!(all(), [Some(Ok(10)), None, None]);
+    look_up(&node, "d", Err(Errno::NoEnt));
+    assert_eq!(all(), [Some(Ok(10)), None, None], "a new lease brings nothing back");
 }

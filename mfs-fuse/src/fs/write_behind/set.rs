@@ -190,6 +190,7 @@ mod tests {
             btime: None,
             plain: true,
             noatime: false,
+            owns_name: true,
         };
         let nothing = SetAttr::default();
         let time = Some(SetTime::To(Timestamp::default()));

@@ -422,7 +422,8 @@ impl Stepped {
 fn touch(changed: &Changed) -> Touch {
     let data = Leases::DATA.union(Leases::HANDLE);
     let other = if changed.names { Leases::DIRECTORY } else { data };
-    (changed.ino, Leases::ATTRIBUTES | other)
+    let place = if changed.itself { Leases::PLACE } else { Leases::empty() };
+    (changed.ino, Leases::ATTRIBUTES | other | place)
 }
 
 #[cfg(test)]

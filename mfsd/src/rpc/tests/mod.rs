@@ -442,7 +442,7 @@ async fn versions_that_overlap_speak_the_highest_common_one() {
     };
     assert_eq!(
         (welcome.version, welcome.features),
-        (1, features::REMEMBERING | features::DIRECT | features::RELEASES)
+        (1, features::REMEMBERING | features::UNDEFERRED | features::DIRECT | features::RELEASES)
     );
 }
 

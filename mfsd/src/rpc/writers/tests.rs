@@ -57,7 +57,7 @@ fn what_another_client_changes_is_a_change_unless_it_is_in_order() {
 fn of_what_happens_beside_the_version_tells() {
     let (writers, a) = writer();
     writers.wrote(&a, INO, Some(version(2)));
-    let others = vec![Changed { ino: INO, names: false }];
+    let others = vec![Changed { ino: INO, names: false, itself: true }];
     writers.note(&LocalChanges { others, ..LocalChanges::default() });
     let both = Judgement::Look([version(1), version(2)]);
     assert_eq!(judged(&writers, &a, 1), both);

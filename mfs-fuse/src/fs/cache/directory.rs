@@ -1,0 +1,194 @@
+//! `Directory`: the names of one directory, as far as they are known.
+//!
+//! Its lease says what it holds and what it does not, and goes with any change there. But whoever renames, replaces or removes a
+//! file changes the attributes of that, too. So a name that came together with their lease outlasts the directory's, for as long
+//! as they are held without a break: one new file does not make a thousand others unknown.
+
+use std::collections::HashMap;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use mfs::types::op::{DirEntry, Entry};
+use mfs::types::{FileId, FileName, InodeNo};
+
+/// About what a name and an entry of a listing take.
+const NAME_BYTES: usize = size_of::<(FileName, Known)>() * 3 / 2 + 64;
+const ENTRY_BYTES: usize = size_of::<DirEntry>() + 32;
+
+/// By so many names it is guessed what the others are like.
+const SAMPLE: usize = 32;
+
+/// Names a time in which the attributes of one file are remembered without a break; never twice.
+pub(super) type Tenure = NonZeroU64;
+
+/// Says that of a file whose attributes are remembered.
+pub(super) type Tenures<'a> = &'a dyn Fn(InodeNo) -> Option<Tenure>;
+
+/// What is remembered of one.
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    /// By which id it was reached. Its home may show it at several places (bind mounts), and from each its names lead elsewhere.
+    pub(super) reached: Option<FileId>,
+    /// Another one after each change; 0 before the first listing or change under a lease.
+    pub(super) version: u64,
+    /// All of its entries.
+    pub(super) listing: Option<Arc<Vec<DirEntry>>>,
+    names: HashMap<FileName, Known>,
+    /// Names that are not known are not there.
+    is_complete: bool,
+    /// How often its lease was lost. Counting spares going through all names each time.
+    losses: u64,
+    /// How many names there may be before it is looked which are over.
+    room: usize,
+}
+
+/// What stands behind a name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Name {
+    /// Nothing.
+    Absent,
+    /// This file.
+    File(FileId, InodeNo),
+    /// Something that was not looked at.
+    Unknown,
+}
+
+/// A name, and the two grounds on which it may be true.
+#[derive(Debug)]
+struct Known {
+    name: Name,
+    /// It is while the directory has had fewer losses than this.
+    before: u64,
+    /// It is during this tenure of its file.
+    during: Option<Tenure>,
+}
+
+// === impl Name ===
+
+impl From<&Entry> for Name {
+    fn from(entry: &Entry) -> Self {
+        Self::File(entry.file.detached(), entry.attr.ino)
+    }
+}
+
+// === impl Known ===
+
+impl Known {
+    /// Its file, if it is true whatever has become of the directory's lease.
+    fn lasting(&self, tenures: Tenures<'_>) -> Option<InodeNo> {
+        let Name::File(_, ino) = self.name else { return None };
+        (self.during? == tenures(ino)?).then_some(ino)
+    }
+
+    fn is_true(&self, losses: u64, tenures: Tenures<'_>) -> bool {
+        losses < self.before || self.lasting(tenures).is_some()
+    }
+}
+
+// === impl Directory ===
+
+impl Directory {
+    /// One of which nothing is known yet.
+    pub(super) fn reached_by(file: &FileId) -> Self {
+        Self { reached: Some(file.detached()), ..Self::default() }
+    }
+
+    /// About how many bytes it takes.
+    pub(super) fn weight(&self) -> usize {
+        let listed = self.listing.as_ref().map_or(0, |listing| listing.len());
+        size_of::<Self>() + self.names.len() * NAME_BYTES + listed * ENTRY_BYTES
+    }
+
+    /// What stands behind a name, if that is known.
+    pub(super) fn name(&self, name: &FileName, tenures: Tenures<'_>) -> Option<Name> {
+        match self.names.get(name).filter(|known| known.is_true(self.losses, tenures)) {
+            Some(known) => Some(known.name.clone()),
+            None => self.is_complete.then_some(Name::Absent),
+        }
+    }
+
+    /// The same for who may not use the directory's lease.
+    pub(super) fn lasting_name(&self, name: &FileName, tenures: Tenures<'_>) -> Option<Name> {
+        let known = self.names.get(name)?;
+        known.lasting(tenures).map(|_| known.name.clone())
+    }
+
+    /// Whether a name is known with the attributes of its file.
+    pub(super) fn describes(&self, name: &FileName, tenures: Tenures<'_>) -> bool {
+        matches!(self.name(name, tenures), Some(Name::File(_, ino)) if tenures(ino).is_some())
+    }
+
+    /// Whether that seems to hold for many.
+    pub(super) fn describes_many(&self, tenures: Tenures<'_>) -> bool {
+        let sample = self.names.keys().take(SAMPLE).filter(|name| self.describes(name, tenures));
+        self.names.len() >= SAMPLE && sample.count() >= SAMPLE / 4
+    }
+
+    /// Notes what an answer said under the directory's lease.
+    pub(super) fn set(&mut self, name: &FileName, found: Name) {
+        let known = Known { name: found, before: self.losses + 1, during: None };
+        self.names.insert(name.detached(), known);
+    }
+
+    /// The same of an entry of a listing. One without attributes leaves what is known of its file.
+    pub(super) fn set_listed(&mut self, listed: &DirEntry, tenures: Tenures<'_>) {
+        if let Some(entry) = &listed.entry {
+            return self.set(&listed.name, entry.into());
+        }
+        match self.names.get_mut(&listed.name) {
+            Some(known) if self.losses < known.before => {}
+            Some(known) if known.lasting(tenures) == Some(listed.ino) => {
+                known.before = self.losses + 1;
+            }
+            Some(_) | None => self.set(&listed.name, Name::Unknown),
+        }
+    }
+
+    /// Notes a name that came with the lease of its file's attributes. What the directory's lease says comes first.
+    pub(super) fn set_lasting(&mut self, name: &FileName, entry: &Entry, tenures: Tenures<'_>) {
+        let during = tenures(entry.attr.ino);
+        match self.names.get_mut(name) {
+            Some(known) if matches!(&known.name, Name::File(file, _) if *file == entry.file) => {
+                known.during = during;
+            }
+            Some(known) if self.losses < known.before => {}
+            Some(_) | None if self.is_complete => {}
+            Some(_) | None => {
+                self.sort_out(tenures);
+                self.names.insert(name.detached(), Known { name: entry.into(), before: 0, during });
+            }
+        }
+    }
+
+    /// Corrects a name after a change of one's own, by which it gets this version.
+    pub(super) fn change(&mut self, name: &FileName, found: Name, version: u64) {
+        (self.version, self.listing) = (version, None);
+        if found == Name::Absent && self.is_complete {
+            self.names.remove(name);
+        } else {
+            self.set(name, found);
+        }
+    }
+
+    /// All of it was listed under its lease.
+    pub(super) fn complete(&mut self, listing: Arc<Vec<DirEntry>>) {
+        (self.is_complete, self.listing) = (true, Some(listing));
+        self.names.retain(|_, known| self.losses < known.before && known.name != Name::Absent);
+    }
+
+    /// Its lease is lost. Whether names are left.
+    pub(super) fn lose(&mut self, tenures: Tenures<'_>) -> bool {
+        self.losses += 1;
+        (self.version, self.listing, self.is_complete) = (0, None, false);
+        self.sort_out(tenures);
+        !self.names.is_empty()
+    }
+
+    fn sort_out(&mut self, tenures: Tenures<'_>) {
+        if self.names.len() >= self.room {
+            self.names.retain(|_, known| known.is_true(self.losses, tenures));
+            self.room = 2 * self.names.len();
+            self.names.shrink_to(self.room);
+        }
+    }
+}

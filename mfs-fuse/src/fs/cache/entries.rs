@@ -1,0 +1,72 @@
+//! Which of the remembered names of a directory may be used now: all under its lease, and else those that outlast it
+//! (`directory`).
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use mfs::lease::Holder;
+use mfs::types::op::DirEntry;
+use mfs::types::{FileName, InodeNo, Leases};
+use mfs::wire::features;
+
+use super::directory::Name;
+use super::memory::Memory;
+use super::node::{Inner, NodeCache, Reached};
+use super::squashed::Permission;
+
+/// The attributes of so many entries of a listing cost about as much as one lookup.
+const ENTRIES_PER_LOOKUP: usize = 32;
+
+// === impl NodeCache ===
+
+impl NodeCache {
+    /// Whether many files of a directory are remembered, so that its names alone may be all that is missing.
+    pub(in crate::fs) fn describes_many(&self, directory: InodeNo) -> bool {
+        let memory = &self.inner.lock().memory;
+        memory.look_into(directory, |known, tenures| known.describes_many(tenures)) == Some(true)
+    }
+
+    /// Whether so few of its entries are not, that they are better looked up than listed once more.
+    pub(in crate::fs) fn describes_most(&self, directory: InodeNo, entries: &[DirEntry]) -> bool {
+        let missing = self.inner.lock().memory.look_into(directory, |known, tenures| {
+            entries.iter().filter(|entry| !known.describes(&entry.name, tenures)).count()
+        });
+        missing.is_some_and(|missing| missing <= entries.len().div_ceil(ENTRIES_PER_LOOKUP))
+    }
+
+    /// What a user may be told of a name.
+    pub(super) fn name(
+        &self,
+        now: Duration,
+        uid: u32,
+        Reached { home, file }: Reached<'_>,
+        name: &FileName,
+    ) -> Option<Name> {
+        if !self.is_granting() || !self.permits(now, uid, home, Permission::Search) {
+            return None;
+        }
+        let Inner { holder, memory, .. } = &mut *self.inner.lock();
+        let found = self.usable(now, (holder, memory), home, name);
+        found.filter(|_| memory.is_reached(home, file)).inspect(|_| self.used.store(true, Relaxed))
+    }
+
+    /// What stands behind a name for sure.
+    pub(super) fn usable(
+        &self,
+        now: Duration,
+        (holder, memory): (&Holder, &mut Memory),
+        directory: InodeNo,
+        name: &FileName,
+    ) -> Option<Name> {
+        if holder.holds(now, directory, Leases::DIRECTORY) {
+            return memory.name(directory, name);
+        }
+        // Another node may answer a removal before the file's leases are recalled, but not beside any lease on the directory.
+        if !self.has(features::UNDEFERRED) && !holder.holds(now, directory, Leases::ATTRIBUTES) {
+            return None;
+        }
+        let is_held = |file: &InodeNo| holder.holds(now, *file, Leases::ATTRIBUTES);
+        let found = memory.lasting_name(directory, name);
+        found.filter(|found| matches!(found, Name::File(_, file) if is_held(file)))
+    }
+}
