@@ -1,7 +1,9 @@
 """One short round of scripts/bench-pairs, inside a node. A group gives its rows with their microseconds; what it leaves in its directory, the next round finds."""
+import contextlib
 import json
 import os
 import random
+import subprocess
 import sys
 import tempfile
 import time
@@ -11,7 +13,7 @@ from place import run
 from stage import MOUNT_AGAIN
 
 # Empty files that a group finds in its directory. The home makes them beside /mfs, which is faster.
-FILES_BEFORE = {"huge": 400_000, "listed": 80_000}
+FILES_BEFORE = {"huge": 400_000, "listed": 80_000, "busy": 1000}
 
 
 def each(command):
@@ -146,8 +148,56 @@ def things(directory, _inputs):
         yield from ((f"{row} ({count:,})", taken) for row, taken in group(count))
 
 
+def repeated(count, line):
+    return timed(f"for n in $(seq {count}); do {line} || exit; done") / count
+
+
+@contextlib.contextmanager
+def beside(directory, line):
+    """Another mount of this node runs a line in the directory again and again."""
+    mount = tempfile.mkdtemp()
+    run(f"mount -t mfs -o dfsa=0 mfs {mount}")
+    other = subprocess.Popen(f"trap 'exit 0' TERM; while :; do {line}; done", shell=True, cwd=mount + directory.removeprefix("/mfs"))
+    try:
+        time.sleep(0.3)
+        yield
+    finally:
+        other.terminate()
+        other.wait()
+        run(f"umount {mount} && rmdir {mount}")
+
+
+def busy(directory, _inputs):
+    """A directory of 1,000 files that another mount uses at the same time."""
+    os.chdir(directory)
+    with beside(directory, ": > .other; rm .other; sleep 0.02"):
+        yield "ls -l, another makes and removes a file every 20 ms", repeated(3, "ls -l >/dev/null")
+        yield "ls -U, the same", repeated(10, "ls -U >/dev/null")
+        yield "open a file, the same", repeated(1000, ": < f000001")
+    with beside(directory, ": > .other; rm .other"):
+        yield "ls -l, another does so without a pause", repeated(1, "ls -l >/dev/null")
+        yield "create a file, the same", repeated(200, "echo > .own$n")
+        yield "remove it, the same", timed("rm .own*") / 200
+    with beside(directory, "ls -l >/dev/null"):
+        changes = []
+        for _ in range(50):
+            time.sleep(0.02)
+            changes.append(growth.each(lambda change: change(".own"), [os.mknod, os.unlink]))
+        yield "make or remove a file every 20 ms, another runs ls -l", sum(changes) / len(changes)
+
+
+def chores(directory, inputs):
+    os.chdir(tempfile.mkdtemp(dir=directory))
+    yield "overwrite a small file", repeated(200, "echo $n > state")
+    yield "overwrite and read it", repeated(200, "echo $n > state; read n < state")
+    yield "cp -a of 60 C files into the mount", timed(f"cp -a {inputs}/project first")
+    yield "cp -a of those", timed("cp -a first second")
+    yield "sed -i of them", timed("sed -i s/a/b/ second/*.c")
+    yield "make -j2 of them", timed("make -s -j2 -C first")
+
+
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
-    "listed": listed, "things": things}
+    "listed": listed, "things": things, "busy": busy, "chores": chores}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -15,6 +15,8 @@ mod actor;
 mod appends;
 mod attributes;
 mod bounds;
+mod busy;
+mod chores;
 mod data;
 mod directories;
 mod growth;
@@ -53,6 +55,8 @@ const ALL: &[(&str, &[Case])] = &[
     ("attributes", attributes::CASES),
     ("data", data::CASES),
     ("directories", directories::CASES),
+    ("busy", busy::CASES),
+    ("chores", chores::CASES),
     ("growth", growth::CASES),
     ("kept", kept::CASES),
     ("later", later::CASES),
@@ -86,7 +90,7 @@ fn main() -> ExitCode {
     let (mut trials, mut alone) = (Vec::new(), Vec::new());
     let mut names = Vec::new();
     for (about, cases) in ALL {
-        let plays_alone = matches!(*about, "growth" | "messages" | "sweeps" | "access");
+        let plays_alone = matches!(*about, "chores" | "growth" | "messages" | "sweeps" | "access");
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {
                 let is_main = matches!(pair, Pair::Remotes | Pair::Direct | Pair::Served);

@@ -1,0 +1,88 @@
+//! Directories in which others change names all the time: what is remembered of them in spite of that is never old.
+
+use libc::RENAME_EXCHANGE;
+use rustix::io::Errno;
+
+use super::actor::Actor;
+use super::stage::{Two, cases};
+
+cases! {
+    EVERYWHERE:
+        names_that_outlast_a_change_beside_them_follow_their_own,
+        a_busy_directory_is_closed_at_once,
+        a_busy_directory_tells_its_own_attributes_exactly;
+}
+
+const USER: u32 = 1_000;
+
+/// Has the lease of `a` on the directory `d` recalled so often that it gets none for a while.
+fn stir(two: &Two<'_>) {
+    for _ in 0..3 {
+        two.b.put("d/beside", b"").unwrap();
+        two.a.sees(Ok(0), |a| a.size("d/beside"));
+        two.b.unlink("d/beside").unwrap();
+        two.a.sees(Err(Errno::NOENT), |a| a.size("d/beside"));
+    }
+}
+
+fn names_that_outlast_a_change_beside_them_follow_their_own(two: &Two<'_>) {
+    two.maker().mkdir("d").unwrap();
+    // The numbers of files are not the same through all mounts, so each is known by its time.
+    let look = |actor: &Actor| actor.try_shell("cd d; stat -c '%n %Y' x y z 2>/dev/null; ls").1;
+    for make in ["touch x y", "mkdir x y", "ln -s a x && ln -s b y"] {
+        for changer in [&two.b, &two.a] {
+            two.maker().shell(&format!("cd d && {make} && touch -hd @1 x && touch -hd @2 y"));
+            let changes: [&dyn Fn(); 4] = [
+                &|| changer.rename_with("d/x", "d/y", RENAME_EXCHANGE).unwrap(),
+                &|| changer.rename("d/x", "d/z").unwrap(),
+                &|| changer.rename("d/z", "d/y").unwrap(),
+                &|| drop(changer.shell("rm -d d/y")),
+            ];
+            let states = ["x 2 y 1 x y", "y 1 z 2 y z", "y 2 y", ""];
+            for (change, state) in changes.into_iter().zip(states) {
+                look(&two.a);
+                stir(two);
+                change();
+                for observer in [&two.a, &two.b] {
+                    observer.sees(state.to_owned(), |actor| {
+                        look(actor).split_whitespace().collect::<Vec<_>>().join(" ")
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// The file is opened without a message, so nothing but what is known of the directory keeps the user out. He tries once: trying
+/// again and again would have the home asked anyway.
+fn a_busy_directory_is_closed_at_once(two: &Two<'_>) {
+    let user = two.beside_a();
+    user.as_user(USER);
+    for closer in [&two.b, &two.a] {
+        for close in ["chmod 700 d", "chown 0:0 d", "setfacl -m u:1000:- d"] {
+            two.maker().shell("mkdir -m 750 d && chown 0:1000 d && echo open > d/f && : > signal");
+            user.sees(Ok(5), |user| user.get("d/f").map(|text| text.len()));
+            assert_eq!(two.a.size("signal"), Ok(0));
+            stir(two);
+            user.get("d/f").unwrap();
+            // Who is late hears of changes in their order.
+            closer.shell(&format!("{close} && truncate -s 1 signal"));
+            two.a.sees(Ok(1), |a| a.size("signal"));
+            assert_eq!(user.get("d/f"), Err(Errno::ACCESS), "{close}");
+            two.maker().shell("rm -r d");
+        }
+    }
+    user.as_root();
+}
+
+fn a_busy_directory_tells_its_own_attributes_exactly(two: &Two<'_>) {
+    two.maker().mkdir("d").unwrap();
+    two.given("d/f", b"");
+    let look = |actor: &Actor| actor.shell("stat -c '%h %y' d");
+    for number in 0..4 {
+        stir(two);
+        two.b.mkdir(&format!("d/{number}")).unwrap();
+        two.a.get("d/f").unwrap();
+        two.a.sees(look(&two.b), look);
+    }
+}

@@ -1,0 +1,94 @@
+//! What everyday work costs in messages: beside others in one directory, and by the tools that copy, edit and link files.
+
+use std::collections::BTreeMap;
+
+use super::messages::Quiet;
+use super::stage::{Two, cases};
+
+cases! {
+    REMOTE:
+        a_new_file_does_not_make_the_others_unknown,
+        the_name_of_a_mount_point_goes_with_the_lease_of_its_directory,
+        a_file_is_made_beside_others_by_three_messages,
+        a_file_is_rewritten_and_read_by_three_messages,
+        a_small_file_is_copied_with_its_mode_by_three_messages,
+        a_mode_that_is_set_by_a_list_replaces_the_list_and_keeps_other_bits,
+        holes_of_a_new_file_are_read_without_a_message;
+}
+
+/// The messages that a line takes, and their sum. `$other` is the same directory through another mount.
+fn cost(two: &Two<'_>, quiet: &Quiet<'_>, line: &str) -> (u64, BTreeMap<String, u64>) {
+    let line = format!("other={}; {line}", two.through("/mfs").display());
+    let sent = quiet.sent_by(|| drop(quiet.run(&line)));
+    (sent.values().sum(), sent)
+}
+
+fn a_new_file_does_not_make_the_others_unknown(two: &Two<'_>) {
+    // The kernel asks for symbolic links each time.
+    two.at_home().shell("seq 250 | xargs touch; seq -f /%g 251 500 | xargs ln -st .");
+    let quiet = Quiet::mount(two);
+    quiet.run("ls -U");
+    let line = "for n in $(seq 10); do : > $other/new$n; stat -c %s $(seq 500) || exit; done";
+    let (all, sent) = cost(two, &quiet, line);
+    assert!(all < 200 && !sent.contains_key("ReadDir"), "{sent:?}");
+    assert_eq!(quiet.run("ls -U | wc -l"), "510");
+    two.b.shell("seq 501 700 | xargs touch");
+    let (all, sent) = cost(two, &quiet, "ls -s");
+    assert!(all < 50, "many new files come with their attributes: {sent:?}");
+}
+
+/// From another mount namespace it can be renamed, which changes nothing of what is mounted there (mount_namespaces(7)). The kernel
+/// may believe the name for some seconds more.
+fn the_name_of_a_mount_point_goes_with_the_lease_of_its_directory(two: &Two<'_>) {
+    let home = two.at_home();
+    home.shell("mkdir shown old && mount --bind shown old");
+    let quiet = Quiet::mount(two);
+    quiet.run("stat old && stat old");
+    home.shell("unshare -m sh -c 'umount old && mv old new'");
+    let left = quiet.run("timeout 30 sh -c 'while [ -e old ]; do sleep 0.1; done'; echo $?");
+    home.shell("umount -l new");
+    assert_eq!(left, "0");
+}
+
+fn a_file_is_made_beside_others_by_three_messages(two: &Two<'_>) {
+    let line = "for n in $(seq 200); do : > $other/theirs$n; echo $n > ours$n; done";
+    let (_, sent) = cost(two, &Quiet::mount(two), line);
+    assert!(sent["GetAttr"] < 250 && sent["Lookup"] < 220, "{sent:?}");
+}
+
+fn a_file_is_rewritten_and_read_by_three_messages(two: &Two<'_>) {
+    let line = "for n in $(seq 100); do echo $n > f; read m < f; [ $m = $n ] || exit; done";
+    let (all, sent) = cost(two, &Quiet::mount(two), line);
+    assert!(all < 350, "{sent:?}");
+}
+
+fn a_small_file_is_copied_with_its_mode_by_three_messages(two: &Two<'_>) {
+    let home = two.at_home();
+    home.shell("mkdir old; cd old; for n in $(seq 100); do seq $n > $n; done; chmod 640 1*; chmod 755 2*; touch -d @7 *");
+    let (all, sent) = cost(two, &Quiet::mount(two), "cp -a old new");
+    assert!(all < 350, "{sent:?}");
+    let [old, new] = ["old", "new"]
+        .map(|at| home.shell(&format!("cd {at}; (stat -c '%n %a %Y' *; cat *) | cksum")));
+    assert_eq!(new, old);
+}
+
+fn a_mode_that_is_set_by_a_list_replaces_the_list_and_keeps_other_bits(two: &Two<'_>) {
+    let work = |name| {
+        format!(
+            "for first in true 'chmod +t' 'setfacl -m u:7:r'; do exec 3> {name}; $first {name}; echo x >&3; \
+             setfattr -n system.posix_acl_access -v 0x0200000001000600ffffffff04000400ffffffff20000100ffffffff {name}; \
+             exec 3>&-; stat -c %a {name}; getfacl -cn {name}; rm {name}; done"
+        )
+    };
+    let local = two.at_home().shell(&work("local"));
+    assert!(local.contains("1641"), "{local}");
+    assert_eq!(two.a.shell(&work("remote")), local);
+}
+
+/// As assemblers and linkers do through stdio.
+fn holes_of_a_new_file_are_read_without_a_message(two: &Two<'_>) {
+    let program = "import os; f = os.open('f', os.O_RDWR | os.O_CREAT)\n\
+        for at in range(99, 9999, 99): os.pwrite(f, b'x', at); assert os.pread(f, 99, at - 9) == bytes(9) + b'x'";
+    let (all, sent) = cost(two, &Quiet::mount(two), &format!("python3 -I -c \"{program}\""));
+    assert!(all < 40, "{sent:?}");
+}
