@@ -8,6 +8,7 @@ use super::stage::{Two, cases};
 cases! {
     REMOTE:
         a_new_file_does_not_make_the_others_unknown,
+        an_own_directory_is_leased_again_though_no_name_is_missed,
         the_name_of_a_mount_point_goes_with_the_lease_of_its_directory,
         a_file_is_made_beside_others_by_three_messages,
         a_file_is_rewritten_and_read_by_three_messages,
@@ -35,6 +36,19 @@ fn a_new_file_does_not_make_the_others_unknown(two: &Two<'_>) {
     two.b.shell("seq 501 700 | xargs touch");
     let (all, sent) = cost(two, &quiet, "ls -s");
     assert!(all < 50, "many new files come with their attributes: {sent:?}");
+}
+
+/// Who stands in it never looks it up, and after ten seconds the mount does not know its name.
+/// Without the lease the kernel asks for its attributes with each name.
+fn an_own_directory_is_leased_again_though_no_name_is_missed(two: &Two<'_>) {
+    two.at_home().shell("seq 50 | xargs touch");
+    let quiet = Quiet::mount_at(two.home().0, two);
+    let line = format!(
+        "ls -l && : > {}/new && sleep 11 && stat -c %s $(for n in $(seq 100); do seq 50; done)",
+        two.through("/mfs").display()
+    );
+    let [requests] = quiet.raised_by(&line, ["mfs_mount_requests_total"]);
+    assert!(requests < 1_000, "{requests} for 5,000 names");
 }
 
 /// From another mount namespace it can be renamed, which changes nothing of what is mounted there (mount_namespaces(7)). The kernel

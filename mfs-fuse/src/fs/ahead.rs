@@ -22,8 +22,9 @@ use mfs::sync::Mutex;
 use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
 use tokio::sync::watch;
 
-use super::backing::Backing;
+use super::backing::{Backing, Origin};
 use super::handle_map::{Detail, Fetched, Listed, OpenFile, OpenedHere, Opener};
+use super::inode_map::Subject;
 use super::listing::LISTING_STRETCH;
 use super::process::Asker;
 use super::{MountedFs, Place, Request};
@@ -61,6 +62,9 @@ const LONGEST: Duration = Duration::from_secs(1);
 /// How long after it was listed to its end a small directory is one that was never listed.
 const MOMENT: Duration = Duration::from_millis(100);
 
+/// Looks at a directory of the own node before mfsd is asked for a lease on it: together they cost several times as much.
+const LOOKS: u32 = 64;
+
 /// How often names of a directory were missed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Missed {
@@ -70,6 +74,8 @@ pub(super) struct Missed {
     listed: Option<Duration>,
     /// When one was missed last.
     last: Duration,
+    /// How often its own attributes were.
+    looks: u32,
 }
 
 /// The directory that was listed last, if that was only in part: the next time it goes on from there.
@@ -87,7 +93,7 @@ struct Beside(watch::Sender<Option<InodeNo>>);
 
 impl Default for Missed {
     fn default() -> Self {
-        Self { names: 0, next: FIRST, listed: None, last: Duration::ZERO }
+        Self { names: 0, next: FIRST, listed: None, last: Duration::ZERO, looks: 0 }
     }
 }
 
@@ -110,6 +116,17 @@ impl Missed {
     /// All were missed, as the directory is read: that counts as if it were due for the first time.
     pub(super) fn add_all(&mut self, now: Duration) -> Option<u32> {
         self.add_names(now, FIRST)
+    }
+
+    /// Its own attributes were missed. How often, if it is time to ask for them.
+    pub(super) fn add_look(&mut self, _: Duration) -> Option<u32> {
+        self.looks = self.looks.saturating_add(1);
+        (self.looks >= LOOKS).then_some(self.looks)
+    }
+
+    /// They are asked for, if it is.
+    fn take_looks(&mut self, _: Duration) -> Option<u32> {
+        (self.looks >= LOOKS).then(|| std::mem::take(&mut self.looks))
     }
 
     /// The last one does not count: no listing would have spared it, as its home does not let it be remembered.
@@ -242,6 +259,29 @@ impl MountedFs {
             Ok(place) => self.list_ahead(request, at.parent, &place, Missed::add).await,
             Err(_) => false, // the kernel has forgotten it
         }
+    }
+
+    /// Has mfsd asked for the attributes of a directory of this node, if that is due; nobody waits for it. Its names have outlasted
+    /// its lease, so none is missed that would have it listed.
+    pub(super) fn lease_again(&self, request: &Request, subject: &Subject) {
+        let Some((node, file, home)) = self.at_home(subject) else { return };
+        let Some(server) = self.nodes.local(node).and_then(|local| local.server().cloned()) else {
+            return;
+        };
+        let cache = self.cache.node(node);
+        if !cache.has_names_of(home)
+            || cache.missed(since_boot(), home, Missed::take_looks).is_none()
+        {
+            return;
+        }
+        let (nobody, caller) = (Asker { tid: 0, ..request.asker }, request.caller.clone());
+        tokio::spawn(async move {
+            let (stamp, origin) = (cache.stamp(), Origin::of(nobody, &caller));
+            let asking = server.call_leased(&origin, op::GetAttr { file, open: None });
+            if let Ok(answer) = tokio::time::timeout(LONGEST, asking).await {
+                cache.note_attr(since_boot(), stamp, &answer);
+            }
+        });
     }
 
     /// What goes on with the listing of a directory of this node, if that is unfinished, now that many of its files were looked

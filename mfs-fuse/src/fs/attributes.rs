@@ -31,6 +31,7 @@ impl MountedFs {
     ) -> Result<Attr, Errno> {
         let is_new = self.make_file(request.asker, ino).await?;
         let subject = self.subject(ino)?;
+        self.lease_again(request, &subject);
         let (node, home, file) = match subject {
             Subject::File { node, file, home } => {
                 let has_waited = self.settle_later(request.asker, (node, home)).await?;

@@ -180,7 +180,11 @@ impl MountedFs {
         } else {
             self.inodes.saw(ino, &attr);
         }
-        Some((Attr { ino, ..attr }, Duration::ZERO))
+        // The usual way asks for a lease then.
+        let cache = self.cache.node(node);
+        let is_due = cache.has_names_of(attr.ino)
+            && cache.missed(since_boot(), attr.ino, Missed::add_look).is_some();
+        (!is_due).then_some((Attr { ino, ..attr }, Duration::ZERO))
     }
 
     /// [`Self::readlink`] of a link of this node.

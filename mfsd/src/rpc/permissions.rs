@@ -19,6 +19,8 @@ impl<T: Tree> Dispatch<T> {
         // Asking for the attributes is what brings deferred changes home. And a delegation is broken by each name.
         let is_possible = session.has(features::PLACES)
             && session.has(features::UNDEFERRED)
+ && !session.has(features::DIRECT) // it looks for itself
+
             && !self.tree.is_strict();
         (is_possible && attr.kind == FileKind::Directory).then_some(attr.ino)
     }

@@ -20,6 +20,11 @@ const ENTRIES_PER_LOOKUP: usize = 32;
 // === impl NodeCache ===
 
 impl NodeCache {
+    /// Whether any are remembered, used or not.
+    pub(in crate::fs) fn has_names_of(&self, directory: InodeNo) -> bool {
+        self.inner.lock().memory.version(directory).is_some()
+    }
+
     /// Whether many files of a directory are remembered, so that its names alone may be all that is missing.
     pub(in crate::fs) fn describes_many(&self, directory: InodeNo) -> bool {
         let memory = &self.inner.lock().memory;
