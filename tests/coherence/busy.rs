@@ -27,7 +27,7 @@ fn stir(two: &Two<'_>) {
 
 fn names_that_outlast_a_change_beside_them_follow_their_own(two: &Two<'_>) {
     two.maker().mkdir("d").unwrap();
-    // The numbers of files are not the same through all mounts, so each is known by its time.
+    // The numbers of files are not the same in a mount and beside it, so each is known by its time.
     let look = |actor: &Actor| actor.try_shell("cd d; stat -c '%n %Y' x y z 2>/dev/null; ls").1;
     for make in ["touch x y", "mkdir x y", "ln -s a x && ln -s b y"] {
         for changer in [&two.b, &two.a] {

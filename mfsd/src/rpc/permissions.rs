@@ -17,10 +17,10 @@ impl<T: Tree> Dispatch<T> {
     pub(super) fn permissions_in(&self, session: &Session<T>, answer: &Answer) -> Option<InodeNo> {
         let Ok(Outcome::Attr(attr)) = answer else { return None };
         // Asking for the attributes is what brings deferred changes home. And a delegation is broken by each name.
+        // A direct mount looks for itself.
         let is_possible = session.has(features::PLACES)
             && session.has(features::UNDEFERRED)
- && !session.has(features::DIRECT) // it looks for itself
-
+            && !session.has(features::DIRECT)
             && !self.tree.is_strict();
         (is_possible && attr.kind == FileKind::Directory).then_some(attr.ino)
     }
