@@ -4,7 +4,7 @@
 //! system call until then, so what its files say cannot belong to another process of the same number.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
@@ -172,7 +172,7 @@ impl Asker {
 
     /// Whether the process lives in a pid namespace of its own, as those of a job do.
     pub fn is_apart(self) -> bool {
-        static OURS: LazyLock<Option<u64>> = LazyLock::new(|| namespace("self"));
+        static OURS: LazyLock<Option<u64>> = LazyLock::new(|| namespace(std::process::id()));
         let theirs = self.namespace();
         theirs.is_some() && theirs != *OURS
     }
@@ -184,7 +184,7 @@ impl Asker {
 
     /// The number of its pid namespace.
     fn namespace(self) -> Option<u64> {
-        if self.tid == 0 { None } else { namespace(&self.tid.to_string()) }
+        if self.tid == 0 { None } else { namespace(self.tid) }
     }
 
     /// Whether the thread is in rename(2). `false` also where it cannot be read.
@@ -285,9 +285,10 @@ impl Asker {
 
     /// Capabilities of another user namespace are none over our files.
     fn in_our_user_namespace(self) -> bool {
-        static OURS: LazyLock<Option<PathBuf>> =
-            LazyLock::new(|| fs::read_link("/proc/self/ns/user").ok());
-        let theirs = fs::read_link(format!("/proc/{}/ns/user", self.tid)).ok();
+        static LINKS: Statuses = Statuses::new("ns/user");
+        static OURS: LazyLock<Option<Vec<u8>>> =
+            LazyLock::new(|| LINKS.read_link(std::process::id()));
+        let theirs = LINKS.read_link(self.tid);
         theirs.is_some() && theirs == *OURS
     }
 }
@@ -358,9 +359,10 @@ impl Status {
 
 /// The number of the pid namespace of a process, which the link names as `pid:[4026531836]` (namespaces(7)). The link is read
 /// and not followed, as by stat(2), which takes longer.
-fn namespace(process: &str) -> Option<u64> {
-    let link = fs::read_link(format!("/proc/{process}/ns/pid")).ok()?;
-    link.to_str()?.strip_prefix("pid:[")?.strip_suffix(']')?.parse().ok()
+fn namespace(tid: u32) -> Option<u64> {
+    static LINKS: Statuses = Statuses::new("ns/pid");
+    let link = String::from_utf8(LINKS.read_link(tid)?).ok()?;
+    link.strip_prefix("pid:[")?.strip_suffix(']')?.parse().ok()
 }
 
 /// The number and the second argument in a line `72 0x3 0x25 0x7ffc 0x0 0x0 0x0 0x7ffc 0x7f1d`

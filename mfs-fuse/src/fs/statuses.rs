@@ -1,14 +1,14 @@
 //! The files of `/proc` about threads that ask again and again, kept open.
 //!
 //! What is read from them is as new as the reading. They belong to the thread itself, not to its number: once it has
-//! ended, they say so (ESRCH), whoever has the number then.
+//! ended, reading them fails, whoever has the number then.
 //!
 //! Lock order: `Statuses::open` is a leaf.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use mfs::sync::Mutex;
 
@@ -36,13 +36,29 @@ impl Statuses {
 
     /// What the file says now; `None` if there is no such thread, or it may not be looked at.
     pub(super) fn read(&self, tid: u32) -> Option<Vec<u8>> {
+        self.look(tid, 0, read)
+    }
+
+    /// The same of a link, as those of namespaces(7).
+    pub(super) fn read_link(&self, tid: u32) -> Option<Vec<u8>> {
+        let target = |link: &File| Ok(rustix::fs::readlinkat(link, "", Vec::new())?.into_bytes());
+        self.look(tid, libc::O_PATH | libc::O_NOFOLLOW, target)
+    }
+
+    fn look(
+        &self,
+        tid: u32,
+        flags: i32,
+        read: fn(&File) -> io::Result<Vec<u8>>,
+    ) -> Option<Vec<u8>> {
         if let Some(file) = self.take(tid)
             && let Ok(text) = read(&file)
         {
             self.keep(tid, file);
             return Some(text);
         }
-        let file = File::open(format!("/proc/{tid}/{}", self.name)).ok()?;
+        let path = format!("/proc/{tid}/{}", self.name);
+        let file = File::options().read(true).custom_flags(flags).open(path).ok()?;
         let text = read(&file).ok()?;
         self.keep(tid, file);
         Some(text)
@@ -78,6 +94,9 @@ fn read(file: &File) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::process::{Command, Stdio};
+
     use super::*;
 
     #[test]
@@ -97,13 +116,25 @@ mod tests {
         assert_eq!(statuses.open.lock().len(), 1);
     }
 
+    /// Else who has left our namespace would keep its capabilities.
+    #[test]
+    fn a_link_is_new_each_time() {
+        let links = Statuses::new("ns/user");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "read go; exec unshare --user sh -c 'echo; read end'"]);
+        let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let before = links.read_link(child.id()).unwrap();
+        child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        assert_ne!(links.read_link(child.id()).unwrap(), before);
+        child.wait().unwrap();
+        assert_eq!(links.read_link(child.id()), None);
+    }
+
     #[test]
     fn one_that_has_ended_has_none() {
         let statuses = Statuses::new("status");
-        let mut child = std::process::Command::new("cat")
-            .stdin(std::process::Stdio::piped())
-            .spawn()
-            .expect("there is cat");
+        let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().expect("there is cat");
         assert!(statuses.read(child.id()).is_some());
         child.kill().and_then(|()| child.wait()).unwrap();
         assert!(statuses.read(child.id()).is_none());
