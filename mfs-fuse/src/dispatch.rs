@@ -208,20 +208,7 @@ impl fuser::Filesystem for Port {
     ) {
         let (asker, ino) = (asker(r), ino(number));
         let (access, asked) = open_flags(flags.0);
-        let flags = asked | self.always;
-        if let Some(opened) = self.known_open(asker, ino, access, flags) {
-            return self.answer_open("open", (asker, ino), self.open_reply(reply), opened);
-        }
-        self.answer("open", self.open_reply(reply), move |fs| async move {
-            let request = Request::of(asker);
-            let open = fs.when_settled(|| fs.open(&request, ino, access, flags));
-            let opened = fs.unless_missed(asker, ino, open.await);
-            if opened.is_ok() {
-                fs.has_opened(asker);
-                fs.prefetch(asker, ino);
-            }
-            opened
-        });
+        self.open_file((asker, ino), (access, asked | self.always), self.open_reply(reply));
     }
 
     fn create(

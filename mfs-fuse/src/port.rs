@@ -116,7 +116,7 @@ impl Port {
     }
 
     /// Answers that a file or directory is open without its home, and then sees to what may be wanted next.
-    pub(crate) fn answer_open<T>(
+    fn answer_open<T>(
         &self,
         name: &'static str,
         (asker, ino): (Asker, InodeNo),
@@ -360,8 +360,36 @@ impl Port {
         });
     }
 
+    /// Opens a file, at once if its home need not know.
+    pub(crate) fn open_file(
+        &self,
+        (asker, ino): (Asker, InodeNo),
+        (access, flags): (Access, OpenFlags),
+        reply: impl Reply<Opened>,
+    ) {
+        if let Some(opened) = self.known_open(asker, ino, access, flags) {
+            return self.answer_open("open", (asker, ino), reply, opened);
+        }
+        let work = move |fs: Arc<MountedFs>| async move {
+            let request = Request::of(asker);
+            let open = fs.when_settled(|| fs.open(&request, ino, access, flags));
+            let opened = fs.unless_missed(asker, ino, open.await);
+            if opened.is_ok() {
+                fs.has_opened(asker);
+                fs.prefetch(asker, ino);
+            }
+            opened
+        };
+        // A reader who has come so far may have met a lease, for which this thread must not wait.
+        if access.writes() {
+            self.answer_in(ino, "open", reply, work);
+        } else {
+            self.answer("open", reply, work);
+        }
+    }
+
     /// An open without its home, or of a file that is here. One that is given up again before the kernel hears of it is ended.
-    pub(crate) fn known_open(
+    fn known_open(
         &self,
         asker: Asker,
         ino: InodeNo,

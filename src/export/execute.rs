@@ -15,7 +15,7 @@ use super::tenant::Tenant;
 use super::{Export, read_only};
 use crate::sync::Mutex;
 use crate::types::op::{Call, Create, Directory, Open, Opened, Operation, Outcome};
-use crate::types::{Caller, Errno, OpenId};
+use crate::types::{Caller, Errno, OpenFlags, OpenId};
 
 /// What is open in one session. Its owner decides what an unknown id means to the other side; here it
 /// is EBADF.
@@ -198,6 +198,23 @@ impl Export {
         C::answer(self.execute(caller, call.into(), opens)?).ok_or(Errno::Proto)
     }
 
+    /// Opens a file without waiting for who holds a lease of the kernel on it.
+    ///
+    /// # Errors
+    /// As [`Self::execute`]; EAGAIN if somebody does.
+    pub fn open_unless_leased(
+        &self,
+        caller: &Caller,
+        open: &Open,
+        opens: &dyn Opens,
+    ) -> Result<Opened, Errno> {
+        let open = Open { flags: open.flags | OpenFlags::NONBLOCK, ..open.clone() };
+        if self.read_only {
+            read_only::admit(&open.clone().into())?;
+        }
+        keep(opens, open.open, self.open_file(caller, &open, opens.tenant())?)
+    }
+
     /// Opens under the session's id; a repeated request takes the place of the first.
     pub(super) fn open_kept(
         &self,
@@ -205,10 +222,7 @@ impl Export {
         open: &Open,
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
-        let file = past_leases(|| self.open_file(caller, open, opens.tenant()))?;
-        let opened = file.opened()?;
-        opens.keep(open.open, file)?;
-        Ok(opened)
+        keep(opens, open.open, past_leases(|| self.open_file(caller, open, opens.tenant()))?)
     }
 
     fn create_kept(
@@ -223,4 +237,11 @@ impl Export {
         opens.keep(create.open, file)?;
         Ok(opened)
     }
+}
+
+/// Hands a file to its session, and gives the answer to its opening.
+fn keep(opens: &dyn Opens, open: OpenId, file: OpenFile) -> Result<Opened, Errno> {
+    let opened = file.opened()?;
+    opens.keep(open, file)?;
+    Ok(opened)
 }

@@ -1,7 +1,7 @@
 //! Which files run as programs and which are open for writing: never both.
 //!
 //! On one machine the kernel sees to that (ETXTBSY). Between nodes it is decided here, where all opens of a
-//! file meet, those of the home's own direct mount included: it opens here, too, what it writes or runs. A
+//! file meet, those of the home's own direct mount included: it opens here, too, the programs that it writes or runs. A
 //! local process that writes beside all mounts keeps others from running the file; that others run it is not
 //! known to the kernel, and does not keep a local process from writing it.
 //!

@@ -81,6 +81,61 @@ fn what_nobody_else_remembers_is_changed_without_a_message() {
     assert_eq!(n1.run("ls /mfs/n2/data/d"), "new");
 }
 
+#[test]
+fn a_file_that_is_there_is_written_without_a_message() {
+    let cluster = with_consent();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let opens = || n2.mount_figures()["mfs_client_requests_sent_total"]["Open"].as_u64();
+    let before = opens().unwrap_or(0);
+    // Listed, its attributes are remembered.
+    n2.run(
+        "cd /mfs/n2/data/d && : >f && for i in $(seq 40); do
+        ls -l && echo a >f && { echo b; chmod 600 f; echo c; [ $(stat -c %s f) = 6 ]; } >>f || exit; done",
+    );
+    assert!(opens().unwrap_or(0) < before + 10, "{}", n2.mount_figures());
+    for text in ["one", "three", "x"] {
+        n2.run(&format!("printf {text} >/mfs/n2/data/d/f"));
+        assert_eq!(
+            n1.run("cd /mfs/n2/data/d; stat -c %s f; cat f"),
+            format!("{}\n{text}", text.len())
+        );
+    }
+}
+
+#[test]
+fn a_file_that_is_written_so_has_its_capabilities_until_then() {
+    let cluster = with_consent();
+    let line = "setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 f
+        has() { getfattr -n security.capability f 2>&1 | grep -c =; }; exec 3>>f; has; echo >&3; has; true";
+    assert_eq!(cluster.node(2).run(&format!("cd /mfs/n2/data/d; : >f; {line}")), "1\n0");
+}
+
+/// Who has a pid namespace of its own, as a job, has its locks taken by mfsd, which opens the file only then.
+#[test]
+fn a_file_that_has_lost_its_mode_is_locked_through_what_is_open() {
+    let cluster = with_consent();
+    cluster.node(2).run(
+        "cd /mfs/n2/data/d && : >f && chown 7 f && unshare -fp setpriv --reuid 7 sh -c 'exec 3<>f; chmod 0 f; flock 3'",
+    );
+}
+
+/// Who runs it may hold no lease on it.
+#[test]
+fn a_program_that_has_lost_its_mode_is_not_written_while_it_runs() {
+    let cluster = with_consent();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("cp /bin/sleep /data/d/sleep");
+    let pid = n1.run("/mfs/n2/data/d/sleep 600 >/dev/null 2>&1 & echo $!");
+    eventually("it sleeps", Duration::from_secs(60), || {
+        n1.run(&format!("cat /proc/{pid}/wchan")).contains("nanosleep")
+    });
+    // A local writer takes all leases away.
+    n2.run("chmod -x /mfs/n2/data/d/sleep; : >>/data/d/sleep; sleep 1");
+    let said = n2.run("(: >/mfs/n2/data/d/sleep) 2>&1; true");
+    n1.run(&format!("kill {pid}"));
+    assert!(said.contains("busy"), "{said}");
+}
+
 /// However both meet: what others remember when it is over is what is there.
 #[test]
 fn what_others_look_at_meanwhile_is_not_old_afterwards() {

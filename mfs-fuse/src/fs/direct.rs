@@ -1,9 +1,8 @@
 //! Changes of this node's own files that this process makes by itself, with the consent of mfsd (`mfs::consent`): as long
 //! as nobody else remembers what they change, nobody need be asked to forget it.
 //!
-//! Names, attributes, and new files that are written. Not the data of files that were there: who writes a file and who runs
-//! it as a program is settled at mfsd. Nor new directories: what is asked for in them is remembered from the first time on,
-//! which takes a lease.
+//! Names, attributes, and files that are written. Not programs: who writes a file and who runs it is settled at mfsd. Nor new
+//! directories: what is asked for in them is remembered from the first time on, which takes a lease.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use mfs::consent::{DirectChange, DirectChanges, DirectWriting};
 use mfs::export::{Export, Opens, in_one_go};
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
-use mfs::types::op::{Create, Operation, Outcome};
+use mfs::types::op::{Create, GetAttr, Open, Operation, Outcome};
 use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, OpenFlags, OpenId};
 use smallvec::SmallVec;
 
@@ -25,6 +24,10 @@ use super::local::Local;
 
 /// Bits of a mode that let a file be run.
 const RUNS: u16 = 0o111;
+
+/// While so many files are being written, one that is there is opened through mfsd. Each keeps all files of its part of the table
+/// from being leased (`mfs::consent`): these together less than one in a hundred.
+const MOST_WRITTEN: usize = 256;
 
 /// What there is consent to.
 ///
@@ -37,8 +40,15 @@ pub(super) struct Direct {
 #[derive(Debug, Default)]
 struct Inner {
     consent: Option<(Arc<DirectChanges>, Arc<NodeCache>)>,
-    /// The files that were made here and are open to be written.
-    written: HashMap<OpenId, DirectWriting>,
+    written: HashMap<OpenId, Written>,
+}
+
+/// A file that is open to be written, and not at mfsd.
+#[derive(Debug)]
+struct Written {
+    writing: DirectWriting,
+    /// It was made by this open.
+    is_new: bool,
 }
 
 /// What has become of a change.
@@ -101,6 +111,10 @@ impl Local {
             let Some((held, victims)) = begin(&export, &changes, &operation) else {
                 return Tried::Left(operation);
             };
+            if let Operation::Open(open) = &operation {
+                let opened = direct.open(&export, &changes, (&caller, open), &*opens);
+                return opened.unwrap_or(Tried::Left(operation));
+            }
             // What has lost or got a name here is looked at anew, whatever names it was known by.
             let touches: Vec<_> = victims.iter().map(|ino| (*ino, Leases::ATTRIBUTES)).collect();
             let own = Changing::begin(cache, &touches);
@@ -142,7 +156,12 @@ impl Local {
     /// Whether a file was made here and is written yet: it has no capabilities, which whoever gives it some here must tell
     /// mfsd of.
     pub fn is_new(&self, ino: InodeNo) -> bool {
-        self.direct.inner.lock().written.values().any(|writing| writing.ino() == ino)
+        self.direct
+            .inner
+            .lock()
+            .written
+            .values()
+            .any(|file| file.is_new && file.writing.ino() == ino)
     }
 
     /// An open has ended.
@@ -157,7 +176,7 @@ impl Local {
             return Vec::new();
         }
         let ino = self.export().number_of(file);
-        let of_file = inner.written.iter().filter(|(_, writing)| Some(writing.ino()) == ino);
+        let of_file = inner.written.iter().filter(|(_, file)| Some(file.writing.ino()) == ino);
         of_file.map(|(open, _)| *open).collect()
     }
 
@@ -185,11 +204,37 @@ impl Local {
 // === impl Direct ===
 
 impl Direct {
+    /// Opens a file that nobody has claimed, to write it. `None`: that is left to mfsd, which also says what is wrong.
+    fn open(
+        &self,
+        export: &Export,
+        changes: &Arc<DirectChanges>,
+        (caller, open): (&Caller, &Open),
+        opens: &dyn Opens,
+    ) -> Option<Tried> {
+        let has_room = self.inner.lock().written.len() < MOST_WRITTEN;
+        // Should it become a program, mfsd learns of this writer by a lease of the kernel alone.
+        if !has_room || !export.abilities().leases {
+            return None;
+        }
+        // There is no glance at a file system that may hang.
+        let look = GetAttr { file: open.file.clone(), open: None }.into();
+        let writing = match export.glance(&look, opens)? {
+            Ok(Outcome::Attr(attr)) if attr.mode & RUNS == 0 => changes.write(attr.ino)?,
+            Ok(_) | Err(_) => return None,
+        };
+        let opened = export.open_unless_leased(caller, open, opens).ok()?;
+        MOUNT_DIRECT_OPERATIONS.count(&open.clone().into());
+        self.inner.lock().written.insert(open.open, Written { writing, is_new: false });
+        // Not `is_own`: its attributes change unseen from now on, so their lease is not kept.
+        Some(Tried::Made(Answered::without(Ok(Outcome::Opened(opened))), None))
+    }
+
     /// A new file is open to be written; gives back the open if mfsd must know of it.
     fn writes(&self, changes: &Arc<DirectChanges>, open: OpenId, ino: InodeNo) -> Option<OpenId> {
         match changes.write(ino) {
             Some(writing) => {
-                self.inner.lock().written.insert(open, writing);
+                self.inner.lock().written.insert(open, Written { writing, is_new: true });
                 None
             }
             // Somebody has looked at it already.
@@ -215,6 +260,7 @@ impl<'a> Touched<'a> {
             Operation::MakeNode(op) => files(&[&op.parent]),
             Operation::MakeSymlink(op) => files(&[&op.parent]),
             Operation::Create(op) if op.mode & RUNS == 0 => files(&[&op.parent]),
+            Operation::Open(op) if op.access.writes() => files(&[&op.file]),
             Operation::Link(op) => files(&[&op.parent, &op.file]),
             Operation::Unlink(op) => names(&[(&op.parent, &op.name)]),
             Operation::RemoveDir(op) => names(&[(&op.parent, &op.name)]),

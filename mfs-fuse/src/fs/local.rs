@@ -1,8 +1,8 @@
 //! `Local`: this node's own files, used directly (dfsa=1).
 //!
 //! Data bypasses mfsd: finding, reading, listing and opening go to the export itself, by the same code that
-//! mfsd runs. What changes names and attributes goes through mfsd where others remember them (`direct`); a file
-//! that is open for writing is open there, too, so that nobody remembers what is written past it; and so is
+//! mfsd runs. What changes names and attributes goes through mfsd where others remember them (`direct`); such a
+//! file that is open for writing is open there, too, so that nobody remembers what is written past it; and so is
 //! a program that runs, so that nobody writes it. Locks of jobs are taken there (`server_locks`).
 //!
 //! Lock order: `Local::noted` is a leaf.
@@ -463,7 +463,7 @@ impl Local {
 /// file was opened for writing; or must be kept from writing what it runs.
 const fn concerns_others(operation: &Operation) -> bool {
     match operation {
-        // What is open for writing is open at mfsd, too.
+        // What is open for writing nobody remembers.
         Operation::SetAttributes(set) => set.open.is_none(),
         Operation::Open(open) => {
             open.access.writes()

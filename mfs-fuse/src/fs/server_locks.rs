@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use mfs::export::Opens;
 use mfs::sync::Mutex;
 use mfs::types::op::{self, LockFamily, LockKind, Operation, Outcome};
-use mfs::types::{Errno, FileId, LockOwner, OpenFlags, OpenId};
+use mfs::types::{Caller, Errno, FileId, LockOwner, OpenFlags, OpenId};
 
 use super::backing::Origin;
 use super::local::{Local, Whole};
@@ -110,8 +110,12 @@ impl Local {
         let flags = file.flags() - OpenFlags::TRUNCATE - OpenFlags::EXCLUSIVE;
         let file = file.file().clone();
         let again = op::Open { file, open, access, flags, proof: None };
-        // The rights to the file may have changed since it was opened here.
-        server.call(origin, again).await.map_err(|_| Errno::NoLck)?;
+        let mut opened = server.call(origin, again.clone()).await;
+        if opened == Err(Errno::Access) {
+            // The rights to the file have changed since he was let open it here.
+            opened = server.call(&Origin { caller: &Caller::root(), ..*origin }, again).await;
+        }
+        opened.map_err(|_| Errno::NoLck)?;
         let kept = *self.noted.lock().entry(ours).or_insert(open);
         if kept != open {
             self.release(server, origin, open).await;

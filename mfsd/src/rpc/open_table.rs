@@ -8,7 +8,7 @@ use mfs::clock;
 use mfs::types::{InodeNo, OpenId};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::coherence::ChangeHold;
+use super::coherence::{ChangeHold, ClaimHold};
 use super::run::Run;
 
 /// The table; `O` is the open file itself, which it owns.
@@ -45,6 +45,8 @@ pub(super) struct Held<O> {
     pub(super) fills: bool,
     /// Its data may be written past this daemon while it is open.
     pub(super) writes_past: Option<ChangeHold>,
+    /// It runs as a program.
+    runs: Option<ClaimHold>,
     /// Its share of the peer's open files.
     _permit: OwnedSemaphorePermit,
 }
@@ -103,6 +105,7 @@ impl<O: Clone> OpenTable<O> {
                     writes: false,
                     fills: false,
                     writes_past: None,
+                    runs: None,
                     _permit: permit,
                 };
                 self.opens.insert(id, State::Open(held));
@@ -198,6 +201,13 @@ impl<O: Clone> OpenTable<O> {
         match self.opens.get_mut(&id) {
             Some(State::Open(held)) => held.writes_past.replace(change),
             Some(State::Opening { .. }) | None => Some(change),
+        }
+    }
+
+    /// Lets the claim of a program last until `id` is closed.
+    pub(super) fn runs(&mut self, id: OpenId, claim: ClaimHold) {
+        if let Some(State::Open(held)) = self.opens.get_mut(&id) {
+            held.runs = Some(claim);
         }
     }
 

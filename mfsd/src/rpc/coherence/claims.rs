@@ -1,5 +1,5 @@
 //! `Claims`: the files that the mount of this node which changes files by itself (dfsa=1) is to leave to this daemon,
-//! since somebody else remembers something of them, or is about to change them (`mfs::consent`).
+//! since somebody else remembers something of them, runs them, or is about to change them (`mfs::consent`).
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -8,12 +8,38 @@ use mfs::consent::{Claim, Consent};
 use mfs::lease::{Event, Grantor, Touch};
 use mfs::types::{Incarnation, InodeNo, Leases, SessionId};
 
+use super::Coherence;
+
 /// The files, and whose sessions are no reason to claim one.
 pub(super) struct Claims {
     pub(super) consent: Arc<Consent>,
     files: HashSet<(InodeNo, Claim)>,
     /// The sessions of mounts of this node.
     mounts: HashMap<SessionId, Incarnation>,
+}
+
+/// A file that is claimed whatever is leased, until this is dropped.
+#[derive(Debug)]
+#[must_use = "the claim ends when this is dropped"]
+pub(in crate::rpc) struct ClaimHold {
+    consent: Arc<Consent>,
+    ino: InodeNo,
+}
+
+// === impl Coherence ===
+
+impl Coherence {
+    /// Has all changes of a file left to this daemon.
+    pub(in crate::rpc) fn claim(&self, ino: InodeNo) -> ClaimHold {
+        self.consent.claim(ino, Claim::Contents);
+        ClaimHold { consent: Arc::clone(&self.consent), ino }
+    }
+}
+
+impl Drop for ClaimHold {
+    fn drop(&mut self) {
+        self.consent.disclaim(self.ino, Claim::Contents);
+    }
 }
 
 // === impl Claims ===

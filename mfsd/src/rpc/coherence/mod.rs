@@ -41,6 +41,7 @@ use mfs::wire::{MAX_LEASED, Recall, ReturnLease, ServerMessage};
 use smallvec::SmallVec;
 use tokio::sync::mpsc::WeakUnboundedSender;
 
+pub(super) use self::claims::ClaimHold;
 use self::claims::Claims;
 use self::delegated::Delegated;
 pub(super) use self::guards::GuardHold;

@@ -29,7 +29,7 @@ use mfs::wire::{Failure, ProtocolCode, Refusal, Request, features};
 use self::batches::Batches;
 use self::entering::enter;
 use self::lines::{Head, Lines};
-use super::coherence::{Asked, Asker, ChangeHold, Coherence};
+use super::coherence::{Asked, Asker, ChangeHold, ClaimHold, Coherence};
 use super::effects::{Effects, Keeping};
 use super::lane;
 use super::ledger;
@@ -222,6 +222,17 @@ impl<T: Tree> Dispatch<T> {
                 );
                 Err(Failure::File(Errno::Io))
             }
+        }
+    }
+
+    /// Claims a file before it is opened to be run. The mount that writes files by itself leaves programs alone, but this one may
+    /// lose the mode by which it knows them.
+    fn claim_program(&self, operation: &Operation) -> Option<(OpenId, ClaimHold)> {
+        match operation {
+            Operation::Open(open) if open.flags.contains(OpenFlags::EXECUTE) => {
+                Some((open.open, self.coherence.claim(self.tree.number_of(&open.file)?)))
+            }
+            _ => None,
         }
     }
 
@@ -436,6 +447,7 @@ impl<T: Tree> Job<T> {
         let (dispatch, session, effects) = (&self.dispatch, &self.session, self.effects());
         let mut telling = dispatch.begin_telling(session, &effects);
         let filling = self.fill.and_then(|ino| dispatch.begin_filling(session, &effects, ino));
+        let program = dispatch.claim_program(&operation);
         let mut answer = match self.attempt(operation) {
             Answered::Now(answer) => answer,
             Answered::Before(answer) => {
@@ -448,6 +460,9 @@ impl<T: Tree> Job<T> {
             return Err(kept_back);
         }
         self.note(&answer);
+        if let Some((open, claim)) = program {
+            session.opens.lock().runs(open, claim);
+        }
         self.put_contents(&mut answer);
         dispatch.note_removed(session, &self.operation, &answer);
         if answer.is_ok() {
