@@ -39,6 +39,7 @@ mod stage;
 mod sweeps;
 mod sys;
 mod turns;
+mod updates;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -73,6 +74,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("sweeps", sweeps::CASES),
     ("access", access::CASES),
     ("turns", turns::CASES),
+    ("updates", updates::CASES),
 ];
 
 /// In how many rounds between mounts all else is played once.
@@ -90,7 +92,8 @@ fn main() -> ExitCode {
     let (mut trials, mut alone) = (Vec::new(), Vec::new());
     let mut names = Vec::new();
     for (about, cases) in ALL {
-        let plays_alone = matches!(*about, "chores" | "growth" | "messages" | "sweeps" | "access");
+        let plays_alone =
+            matches!(*about, "chores" | "updates" | "growth" | "messages" | "sweeps" | "access");
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {
                 let is_main = matches!(pair, Pair::Remotes | Pair::Direct | Pair::Served);

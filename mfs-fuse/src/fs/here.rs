@@ -125,22 +125,12 @@ impl MountedFs {
         let handle = self.handles.find(fh)?;
         let open = handle.as_open()?;
         if open.access.writes() {
-            return self.known_written(open, offset, size).ok();
+            return self.known_written(open, offset, size);
         }
         let size = usize::try_from(size).ok()?;
         counted(Ask::Read, &self.cache.node(open.node), |cache, now| {
             cache.data(now, open.home, offset, size)
         })
-    }
-
-    /// What is known of a file that is open for writing here and nowhere else; or what to remember it by when it is read.
-    fn known_written(&self, open: &OpenFile, offset: u64, size: u32) -> Result<Bytes, Option<u64>> {
-        let key = (open.node, open.home);
-        let is_usable = open.writes_behind && open.check().is_ok();
-        if !is_usable || self.cache.pages.is_known(key) || self.backlog.has(key) {
-            return Err(None);
-        }
-        self.cache.behind.read(key, (offset, size), &self.cache.node(open.node))
     }
 
     /// What the kernel keeps: it may, as it keeps others of the file's pages already. `data` gives the bytes while they are leased.
@@ -197,14 +187,7 @@ impl MountedFs {
         let stamp =
             if open.access.writes() { None } else { cache.reading(since_boot(), open.home) };
         let offset = read.offset;
-        let seen = match self.known_written(open, offset, read.size) {
-            Ok(data) => return Ok(op::ReadData { data, version: None }),
-            Err(seen) => seen,
-        };
         let result = open.backing.call(&open.origin(asker), read).await;
-        if let Ok(read) = &result {
-            self.cache.behind.has_read((open.node, open.home), seen, offset, &read.data);
-        }
         if let (Some(stamp), Ok(read)) = (stamp, &result) {
             cache.note_data(since_boot(), stamp, open.home, offset, &read.data);
             self.cache.trim();

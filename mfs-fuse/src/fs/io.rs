@@ -184,6 +184,9 @@ impl MountedFs {
         let (fh, asker) = reader.map_or((fh, asker), |fh| (fh, Asker { tid: 0, ..asker }));
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
+        if !pages && let Some(data) = self.read_written(open, asker, (offset, size)).await? {
+            return Ok(data);
+        }
         self.settle_backlog(asker, open).await?;
         if reader.is_none()
             && self.fetch_around((fh, &handle), asker, (offset, size), pages).await

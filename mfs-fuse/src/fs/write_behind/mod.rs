@@ -4,7 +4,7 @@
 //! the home later, with all that was written after it (`parts`): before a descriptor is closed or synced, before
 //! this mount looks at the file, before the lease is returned, when there is much, or after a moment.
 //!
-//! What is set of such a file goes with that (`set`). Who reads it again is answered from here (`seen`), and who locks it
+//! What is set of such a file goes with that (`set`). Who reads it again is answered from here (`reading`), and who locks it
 //! excludes nobody (`locks`).
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`write_back`).
@@ -15,6 +15,7 @@
 mod closing;
 mod locks;
 mod parts;
+mod reading;
 mod seen;
 mod sending;
 mod set;
@@ -24,7 +25,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use mfs::client::{Answered, Returns};
 use mfs::clock::since_boot;
 use mfs::eager;
@@ -86,6 +86,8 @@ struct File {
     locks: Option<Locks>,
     /// What is in it, as far as that is known.
     seen: Option<Seen>,
+    /// Its length was asked for, so that it can be.
+    is_length_asked: bool,
     /// Held by who writes to the home, so that all is written in order.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -96,6 +98,8 @@ struct Batch {
     /// The open that it was written through.
     handle: Arc<Handle>,
     parts: Parts,
+    /// What is seen of the file has all of them while it is of this age.
+    seen_at: Option<u64>,
     /// When the first of it was written, and the last.
     since: Duration,
     last: Duration,
@@ -142,6 +146,7 @@ impl WriteBehind {
                 batch: None,
                 locks: None,
                 seen: None,
+                is_length_asked: false,
                 turn,
             };
             let file = files.entry((home, attr.ino)).or_insert_with(new);
@@ -248,7 +253,9 @@ impl WriteBehind {
             return false;
         }
         file.look(now, key, cache, &self.seen_bytes);
-        let batch = file.batch.get_or_insert_with(|| Batch::begin(now, key, handle, cache));
+        let seen_at = file.seen.as_ref().map(Seen::age);
+        let begin = || Batch { seen_at, ..Batch::begin(now, key, handle, cache) };
+        let batch = file.batch.get_or_insert_with(begin);
         let must_wait = || file.turn.try_lock().is_err();
         if !HomeOpen::is_same_of(&batch.handle, handle) || !batch.parts.add(offset, data, must_wait)
         {
@@ -304,33 +311,6 @@ impl WriteBehind {
         file.and_then(|file| file.attr.as_ref()).is_some_and(|attr| attr.plain)
     }
 
-    /// [`MountedFs::read`] of what is known, and what is to be given to [`Self::has_read`] if it is not.
-    pub(super) fn read(
-        &self,
-        key: Key,
-        (offset, size): (u64, u32),
-        cache: &NodeCache,
-    ) -> Result<Bytes, Option<u64>> {
-        let now = since_boot();
-        let mut files = self.files.lock();
-        let file = files.get_mut(&key).filter(|file| file.leased && cache.is_valid(now));
-        let Some(file) = file else { return Err(None) };
-        file.look(now, key, cache, &self.seen_bytes);
-        let Some(seen) = &file.seen else { return Err(None) };
-        let known = usize::try_from(size).ok().and_then(|size| seen.read(offset, size));
-        known.ok_or(Some(seen.age()))
-    }
-
-    /// Something was read at home that was not known here.
-    pub(super) fn has_read(&self, key: Key, age: Option<u64>, offset: u64, data: &[u8]) {
-        if let Some(age) = age
-            && let Some(file) = self.files.lock().get_mut(&key)
-            && let Some(seen) = &mut file.seen
-        {
-            seen.add_read(age, offset, data);
-        }
-    }
-
     /// A file is changed otherwise than by what is kept back.
     pub(super) fn changes(&self, key: Key) {
         if let Some(file) = self.files.lock().get_mut(&key) {
@@ -368,6 +348,7 @@ impl File {
             && let Some(attr) = cache.attr_if_held(now, key.1)
         {
             self.seen = Some(Seen::new(attr.size, Arc::clone(bytes)));
+            self.is_length_asked = false;
         }
     }
 
@@ -384,6 +365,7 @@ impl Batch {
         Self {
             handle: Arc::clone(handle),
             parts: Parts::default(),
+            seen_at: None,
             since: now,
             last: now,
             set: SetAttr::default(),

@@ -1,5 +1,6 @@
 //! `Seen`: what is in a file that nobody else has open, as far as it was written or read here. Who reads on what he has
-//! just written, as databases, linkers and archivers do, is answered from this.
+//! just written, as databases, linkers and archivers do, is answered from this; and so is who reads on in sequence, as more is
+//! fetched than he asks for.
 //!
 //! Not here: files that are only read (`fs::cache`), and what the kernel keeps (`fs::pages`).
 
@@ -12,11 +13,23 @@ use bytes::{Bytes, BytesMut};
 /// Most bytes of one file.
 const MOST: usize = 256 << 10;
 
+/// The same once it was read at home: that shows them to be of use.
+const MOST_IF_READ: usize = 8 << 20;
+
+/// Most pieces of one file: tiny ones take more than their bytes.
+const MOST_PIECES: usize = 8_192;
+
 /// Most bytes of all files.
 const MOST_OF_ALL: usize = 32 << 20;
 
-/// Larger pieces are copied away, not read again.
+/// Larger writes are copied away, not read again. Nor is a piece larger, so that cutting it costs little.
 const LARGE: usize = 32 << 10;
+
+/// Most bytes that are fetched for one reading. One of more than a quarter of that is left to itself.
+const MOST_FETCHED: u64 = 512 << 10;
+
+/// The least that is: a message takes no less time for fewer bytes.
+const PAGE: u64 = 4 << 10;
 
 /// What is known of one file.
 #[derive(Debug)]
@@ -26,11 +39,21 @@ pub(super) struct Seen {
     /// From here on all that was written is in `pieces`; what lies between them is a hole, and reads as zeros.
     whole_from: u64,
     /// Pieces by where they begin; none overlap.
-    pieces: BTreeMap<u64, BytesMut>,
+    pieces: BTreeMap<u64, Vec<u8>>,
     bytes: usize,
+    /// How many there may be.
+    room: usize,
     /// Changes whenever something is forgotten: what was read before that may be older than what was written since.
     age: u64,
     of_all: Arc<AtomicUsize>,
+}
+
+/// What is to be read at home, and then given to [`Seen::add_read`].
+#[derive(Debug)]
+pub(super) struct Wanted {
+    pub(super) offset: u64,
+    pub(super) size: u32,
+    pub(super) age: u64,
 }
 
 // === impl Seen ===
@@ -38,18 +61,64 @@ pub(super) struct Seen {
 impl Seen {
     /// Of a file of so many bytes.
     pub(super) fn new(end: u64, of_all: Arc<AtomicUsize>) -> Self {
-        Self { end, whole_from: end, pieces: BTreeMap::new(), bytes: 0, age: next_age(), of_all }
+        Self {
+            end,
+            whole_from: end,
+            pieces: BTreeMap::new(),
+            bytes: 0,
+            room: MOST,
+            age: next_age(),
+            of_all,
+        }
     }
 
-    /// To be taken before something is read that is to be added by [`Self::add_read`].
+    /// It is another one whenever something that was written may not be known any more.
     pub(super) const fn age(&self) -> u64 {
         self.age
+    }
+
+    /// What to fetch for a reading that is not known: the more, the more is known right before it, so that several readers in
+    /// sequence need no state each (as mm/readahead.c). `None`: it is not to be remembered.
+    pub(super) fn plan(&mut self, offset: u64, size: u32) -> Option<Wanted> {
+        if u64::from(size) > MOST_FETCHED / 4 || offset >= self.end {
+            return None;
+        }
+        let start = offset - offset % PAGE;
+        let asked = offset.checked_add(size.into())?.checked_next_multiple_of(PAGE)? - start;
+        let bet = if start == 0 { LARGE as u64 } else { 2 * self.known_before(start) };
+        let length = bet.clamp(asked, MOST_FETCHED).min(self.end - start);
+        self.room = MOST_IF_READ;
+        if !self.has_room(length as usize) {
+            self.forget();
+        }
+        self.has_room(length as usize).then_some(Wanted {
+            offset: start,
+            size: length as u32,
+            age: self.age,
+        })
+    }
+
+    /// How many bytes are known without a gap up to an offset, as far as that matters.
+    fn known_before(&self, offset: u64) -> u64 {
+        let mut start = offset;
+        for (from, piece) in self.pieces.range(..offset).rev() {
+            if from + (piece.len() as u64) < start || offset - start >= MOST_FETCHED {
+                break;
+            }
+            start = *from;
+        }
+        offset - start
     }
 
     /// Something is written.
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
         let stop = offset.saturating_add(data.len() as u64);
         self.end = self.end.max(stop);
+        if let Some((from, piece)) = self.pieces.range_mut(..=offset).next_back()
+            && stop <= from + piece.len() as u64
+        {
+            return piece[(offset - from) as usize..][..data.len()].copy_from_slice(data);
+        }
         self.cut(offset, stop);
         if data.len() <= LARGE {
             self.insert(offset, data);
@@ -62,7 +131,7 @@ impl Seen {
     /// Something was read at home when this was of `age`; what was written since is newer.
     pub(super) fn add_read(&mut self, age: u64, offset: u64, data: &[u8]) {
         let stop = offset.saturating_add(data.len() as u64);
-        if age != self.age || data.len() > LARGE || stop > self.end {
+        if age != self.age || stop > self.end {
             return;
         }
         let mut at = offset;
@@ -74,6 +143,7 @@ impl Seen {
                 continue;
             }
             let next = self.pieces.range(at..stop).next().map_or(stop, |(from, _)| *from);
+            let next = next.min(at + LARGE as u64);
             let gap = (at - offset) as usize..(next - offset) as usize;
             self.insert(at, &data[gap]);
             if age != self.age {
@@ -111,16 +181,24 @@ impl Seen {
         if data.is_empty() {
             return;
         }
-        let all = self.of_all.load(Ordering::Relaxed) + data.len();
-        if self.bytes + data.len() > MOST || all > MOST_OF_ALL {
+        if !self.has_room(data.len()) {
             return self.forget();
         }
         self.count(self.bytes + data.len());
         let before = self.pieces.range_mut(..offset).next_back();
+        let before = before.filter(|(_, piece)| piece.len() + data.len() <= LARGE);
         match before.filter(|(from, piece)| **from + piece.len() as u64 == offset) {
             Some((_, piece)) => piece.extend_from_slice(data),
-            None => drop(self.pieces.insert(offset, BytesMut::from(data))),
+            None => drop(self.pieces.insert(offset, data.to_vec())),
         }
+    }
+
+    fn has_room(&self, more: usize) -> bool {
+        // A few large ones leave room for many small ones.
+        let of_all = if self.bytes + more > MOST { MOST_OF_ALL / 4 * 3 } else { MOST_OF_ALL };
+        self.bytes + more <= self.room
+            && self.pieces.len() < MOST_PIECES
+            && self.of_all.load(Ordering::Relaxed) + more <= of_all
     }
 
     /// Takes out what lies from `start` to `stop`.
@@ -139,6 +217,7 @@ impl Seen {
             }
             if from < start {
                 piece.truncate((start - from) as usize);
+                piece.shrink_to_fit();
                 bytes += piece.len();
                 self.pieces.insert(from, piece);
             }
@@ -224,6 +303,32 @@ mod tests {
         seen.write(0, &vec![1; LARGE + 1]);
         assert_eq!(seen.read(LARGE as u64, 2), None);
         assert_eq!(seen.read((1 << 20) - 2, 9).as_deref(), Some(&b"\0\0x"[..]));
+    }
+
+    /// How often, and how many bytes, a file of 1 GiB is fetched when these pages are read.
+    fn fetched(pages: impl Iterator<Item = u64>) -> (u64, u64) {
+        let (mut seen, mut times, mut all) = (Seen::new(1 << 30, Arc::default()), 0, 0);
+        for offset in pages.map(|page| page * PAGE) {
+            if seen.read(offset, PAGE as usize).is_none() {
+                let Wanted { offset, size, age } = seen.plan(offset, PAGE as u32).unwrap();
+                seen.add_read(age, offset, &vec![0; size as usize]);
+                (times, all) = (times + 1, all + u64::from(size));
+            }
+            assert!(seen.read(offset, PAGE as usize).is_some() && seen.bytes <= MOST_IF_READ);
+        }
+        (times, all)
+    }
+
+    #[test]
+    fn only_who_reads_in_sequence_has_more_fetched() {
+        assert!(fetched(0..10_000).0 < 100);
+        assert!(fetched((0..5_000).flat_map(|page| [page, 100_000 + page])).0 < 150);
+        assert_eq!(fetched((1..=10_000).map(|page| page * 7)), (10_000, 10_000 * PAGE));
+    }
+
+    #[test]
+    fn nothing_is_fetched_that_other_files_leave_no_room_for() {
+        assert!(Seen::new(10, Arc::new(MOST_OF_ALL.into())).plan(0, 1).is_none());
     }
 
     proptest! {

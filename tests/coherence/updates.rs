@@ -1,0 +1,86 @@
+//! Files that are open for reading and writing, as those of databases: what reading them costs, and that it tells the truth.
+
+use std::collections::BTreeMap;
+
+use super::messages::Quiet;
+use super::stage::{Two, cases};
+
+cases! {
+    REMOTE:
+        what_is_read_in_sequence_is_fetched_ahead,
+        a_file_without_a_name_is_fetched_ahead,
+        a_reading_sends_nothing_home_that_is_kept_back,
+        what_was_fetched_ahead_goes_when_another_writes,
+        threads_read_what_they_have_written;
+}
+
+/// Opens a file of 1,000 pages, whose bytes are in `model`, too.
+const BEGIN: &str = "
+import os, random
+model = bytearray(random.Random(1).randbytes(1000 * 4096))
+def write(at, data): os.pwrite(f, data, at); model[at:at + len(data)] = data
+def check(at, size): assert os.pread(f, size, at) == model[at:at + size], (at, size)
+with open('f', 'wb') as new: new.write(model)
+os.statvfs('.')  # with it the home hears that this is closed
+f = os.open('f', os.O_RDWR)
+";
+
+/// Reads all pages. The lease lasts for a second after a write, however slow the machine.
+const SCAN: &str = "
+for page in range(1000):
+    if page % 50 == 0: write(0, b'x')
+    check(page * 4096, 4096)
+";
+
+fn sent_by(two: &Two<'_>, program: &str) -> BTreeMap<String, u64> {
+    let quiet = Quiet::mount(two);
+    quiet.sent_by(|| drop(quiet.run(&format!("python3 -I -c \"{BEGIN}{program}\""))))
+}
+
+fn what_is_read_in_sequence_is_fetched_ahead(two: &Two<'_>) {
+    let sent = sent_by(two, SCAN);
+    assert!(sent["Read"] < 200, "{sent:?}");
+}
+
+/// Its attributes, and so its length, went with the name.
+fn a_file_without_a_name_is_fetched_ahead(two: &Two<'_>) {
+    let program =
+        "write(0, b'x'); os.unlink('f')\nfor at in range(0, 300 * 512, 512): check(at, 512)";
+    let sent = sent_by(two, program);
+    assert!(sent["Read"] < 200, "{sent:?}");
+}
+
+fn a_reading_sends_nothing_home_that_is_kept_back(two: &Two<'_>) {
+    let program =
+        "for page in range(999, 0, -2): write(page * 4096 + 9, b'new'); check(page * 4096, 4096)";
+    let sent = sent_by(two, program);
+    assert!(sent["Write"] < 200, "{sent:?}");
+}
+
+fn what_was_fetched_ahead_goes_when_another_writes(two: &Two<'_>) {
+    let program = format!(
+        "
+for at in range(100, 120):
+    write(0, b'x'); check(1, 9)
+    with open('{}/f', 'r+b') as other: other.seek(at); other.write(b'y')
+    assert os.pread(f, 1, at) == b'y'",
+        two.through("/mfs").display()
+    );
+    sent_by(two, &program);
+}
+
+/// Each has stripes of its own, into which the others fetch ahead. Large writes are kept back, but not kept for reading.
+fn threads_read_what_they_have_written(two: &Two<'_>) {
+    let program = "
+from concurrent.futures import ThreadPoolExecutor
+def work(thread):
+    for _ in range(1000):
+        stripe = (4 * random.randrange(3) + thread) * 50_000
+        size = random.choice([1, 700, 4096, 40_000])
+        at = stripe + random.randrange(50_000 - size)
+        write(at, random.randbytes(size)) if random.randrange(2) else check(at, size)
+list(ThreadPoolExecutor(4).map(work, range(4)))
+os.close(f)
+assert open('f', 'rb').read() == model";
+    sent_by(two, program);
+}
