@@ -14,7 +14,9 @@ cases! {
         a_file_is_rewritten_and_read_by_three_messages,
         a_small_file_is_copied_with_its_mode_by_three_messages,
         a_mode_that_is_set_by_a_list_replaces_the_list_and_keeps_other_bits,
-        holes_of_a_new_file_are_read_without_a_message;
+        holes_of_a_new_file_are_read_without_a_message,
+        a_hole_is_asked_for_once_while_nobody_writes,
+        a_directory_that_is_worked_off_is_listed_once;
 }
 
 /// The messages that a line takes, and their sum. `$other` is the same directory through another mount.
@@ -105,4 +107,36 @@ fn holes_of_a_new_file_are_read_without_a_message(two: &Two<'_>) {
         for at in range(99, 9999, 99): os.pwrite(f, b'x', at); assert os.pread(f, 99, at - 9) == bytes(9) + b'x'";
     let (all, sent) = cost(two, &Quiet::mount(two), &format!("python3 -I -c \"{program}\""));
     assert!(all < 40, "{sent:?}");
+}
+
+fn a_hole_is_asked_for_once_while_nobody_writes(two: &Two<'_>) {
+    let home = two.at_home();
+    home.shell("head -c 256K /dev/urandom > f; truncate -s 1M f; echo end >> f");
+    let line = |offsets| {
+        format!(
+            "python3 -I -c \"import os; print([os.lseek(os.open('f', 0), at, whence) \
+             for at in {offsets} for whence in (os.SEEK_HOLE, os.SEEK_DATA)])\""
+        )
+    };
+    let quiet = Quiet::mount(two);
+    let (_, sent) = cost(two, &quiet, &line("range(20)"));
+    assert!(sent["Seek"] < 10, "{sent:?}");
+    let edges = line("[0, 9, 2**18 - 1, 2**18, 2**20, 2**20 + 3, 0]");
+    assert_eq!(quiet.run(&edges), home.shell(&edges));
+    two.b.shell("fallocate --punch-hole -o 64K -l 64K f");
+    assert_eq!(quiet.run(&edges), home.shell(&edges));
+}
+
+fn a_directory_that_is_worked_off_is_listed_once(two: &Two<'_>) {
+    let home = two.at_home();
+    home.shell("seq 100 199 | xargs touch; mkdir out");
+    let quiet = Quiet::mount(two);
+    let line =
+        "for n in $(seq 100 2 158); do set -- *; [ $1 = $n ] && rm $1 && mv $2 out || exit; done";
+    let (_, sent) = cost(two, &quiet, line);
+    assert!(sent["ReadDir"] < 10, "{sent:?}");
+    for change in [":", "rm 160; : > 160", "rm 161; mv 162 new", "rm 163; : > $other/theirs"] {
+        cost(two, &quiet, change);
+        assert_eq!(quiet.run("ls -U"), home.shell("ls -U"), "{change}");
+    }
 }

@@ -449,8 +449,18 @@ impl MountedFs {
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         self.settle_backlog(asker, open).await?;
+        let cache = self.cache.node(open.node);
+        if let Some(hole) = cache.hole_after(since_boot(), open.home, offset) {
+            open.check()?;
+            return Ok(if whence == SeekWhence::Hole { hole } else { offset });
+        }
+        let stamp = cache.reading(since_boot(), open.home).filter(|_| whence == SeekWhence::Hole);
         let seek = op::Seek { open: open.bring_home(asker).await?, offset, whence };
-        open.backing.call(&open.origin(asker), seek).await
+        let found = open.backing.call(&open.origin(asker), seek).await?;
+        if let Some(stamp) = stamp {
+            cache.note_dense(since_boot(), stamp, open.home, offset..found);
+        }
+        Ok(found)
     }
 
     /// Copies at the home node. Between two ways to files EXDEV, whereupon the kernel copies by itself.

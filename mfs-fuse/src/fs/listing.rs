@@ -139,6 +139,7 @@ impl MountedFs {
             return false;
         }
         let cache = self.cache.node(open.node);
+        cache.mend_listing(open.home);
         let known = self.id_of(open).and_then(|file| {
             cache.listing(since_boot(), asker.uid, Reached { home: open.home, file: &file })
         });

@@ -1,6 +1,7 @@
 //! `Contents`: what was read of a file that nobody can write while it is remembered.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
@@ -23,6 +24,8 @@ pub(super) struct Contents {
     order: VecDeque<u64>,
     bytes: usize,
     pattern: Pattern,
+    /// Bytes without a hole, up to the next one (`holes`).
+    pub(super) dense: Range<u64>,
 }
 
 // === impl Contents ===
@@ -31,7 +34,7 @@ impl Contents {
     /// Of a file of so many bytes, of which nothing was read yet.
     pub(super) fn new(end: u64) -> Self {
         let (pieces, order, pattern) = Default::default();
-        Self { end, pieces, order, bytes: 0, pattern }
+        Self { end, pieces, order, bytes: 0, pattern, dense: 0..0 }
     }
 
     /// About how many bytes they take.

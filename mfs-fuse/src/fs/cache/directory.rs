@@ -18,6 +18,9 @@ const ENTRY_BYTES: usize = size_of::<DirEntry>() + 32;
 /// By so many names it is guessed what the others are like.
 const SAMPLE: usize = 32;
 
+/// A longer listing is not mended: that holds the lock of the cache, perhaps for somebody who wants its first entry alone.
+const MOST_MENDED: usize = 16_384;
+
 /// Names a time in which the attributes of one file are remembered without a break; never twice.
 pub(super) type Tenure = NonZeroU64;
 
@@ -33,6 +36,8 @@ pub(super) struct Directory {
     pub(super) version: u64,
     /// All of its entries.
     pub(super) listing: Option<Arc<Vec<DirEntry>>>,
+    /// In its place, when nothing but removals of one's own have changed it.
+    thinned: Option<Thinned>,
     names: HashMap<FileName, Known>,
     /// Names that are not known are not there.
     is_complete: bool,
@@ -40,6 +45,13 @@ pub(super) struct Directory {
     losses: u64,
     /// How many names there may be before it is looked which are over.
     room: usize,
+}
+
+/// A listing, and the names that were removed since. A new name it cannot take in: only the home knows where that stands.
+#[derive(Debug)]
+struct Thinned {
+    listing: Arc<Vec<DirEntry>>,
+    removed: Vec<FileName>,
 }
 
 /// What stands behind a name.
@@ -95,7 +107,8 @@ impl Directory {
 
     /// About how many bytes it takes.
     pub(super) fn weight(&self) -> usize {
-        let listed = self.listing.as_ref().map_or(0, |listing| listing.len());
+        let thinned = self.thinned.as_ref().map_or(0, |old| old.listing.len() + old.removed.len());
+        let listed = self.listing.as_ref().map_or(thinned, |listing| listing.len());
         size_of::<Self>() + self.names.len() * NAME_BYTES + listed * ENTRY_BYTES
     }
 
@@ -162,24 +175,41 @@ impl Directory {
 
     /// Corrects a name after a change of one's own, by which it gets this version.
     pub(super) fn change(&mut self, name: &FileName, found: Name, version: u64) {
-        (self.version, self.listing) = (version, None);
+        self.version = version;
+        let whole = self.listing.take().filter(|listing| listing.len() <= MOST_MENDED);
+        let whole = whole.map(|listing| Thinned { listing, removed: Vec::new() });
+        let before = whole.or(self.thinned.take());
         if found == Name::Absent && self.is_complete {
-            self.names.remove(name);
+            let removed = self.names.remove_entry(name);
+            self.thinned = before.zip(removed).map(|(mut thinned, (name, _))| {
+                thinned.removed.push(name);
+                thinned
+            });
         } else {
             self.set(name, found);
         }
     }
 
+    /// Takes removed names out of the listing. That goes through all entries, so it is left until somebody lists them.
+    pub(super) fn mend_listing(&mut self) {
+        let Some(Thinned { listing, mut removed }) = self.thinned.take() else { return };
+        removed.sort_unstable();
+        let mut entries = Arc::unwrap_or_clone(listing);
+        entries.retain(|entry| removed.binary_search(&entry.name).is_err());
+        entries.shrink_to_fit();
+        self.listing = Some(Arc::new(entries));
+    }
+
     /// All of it was listed under its lease.
     pub(super) fn complete(&mut self, listing: Arc<Vec<DirEntry>>) {
-        (self.is_complete, self.listing) = (true, Some(listing));
+        (self.is_complete, self.listing, self.thinned) = (true, Some(listing), None);
         self.names.retain(|_, known| self.losses < known.before && known.name != Name::Absent);
     }
 
     /// Its lease is lost. Whether names are left.
     pub(super) fn lose(&mut self, tenures: Tenures<'_>) -> bool {
         self.losses += 1;
-        (self.version, self.listing, self.is_complete) = (0, None, false);
+        (self.version, self.listing, self.thinned, self.is_complete) = (0, None, None, false);
         self.sort_out(tenures);
         !self.names.is_empty()
     }

@@ -39,6 +39,11 @@ impl NodeCache {
         missing.is_some_and(|missing| missing <= entries.len().div_ceil(ENTRIES_PER_LOOKUP))
     }
 
+    /// A directory is about to be listed: its listing is remembered again if this mount has only removed names since.
+    pub(in crate::fs) fn mend_listing(&self, directory: InodeNo) {
+        self.with(|inner| inner.memory.work_on(directory, |known, _| known.mend_listing()));
+    }
+
     /// What a user may be told of a name.
     pub(super) fn name(
         &self,

@@ -158,6 +158,10 @@ impl Memory {
         self.get(ino)?.permissions.as_deref_mut()
     }
 
+    pub(super) fn contents(&mut self, ino: InodeNo) -> Option<&mut Contents> {
+        self.get(ino)?.contents.as_mut()
+    }
+
     /// So many bytes of a file, or up to its end.
     pub(super) fn read(&mut self, ino: InodeNo, offset: u64, size: usize) -> Option<Bytes> {
         let file = self.get(ino)?;
@@ -174,7 +178,7 @@ impl Memory {
         room: usize,
         pages: bool,
     ) -> Option<Plan> {
-        Some(self.get(ino)?.contents.as_mut()?.plan(offset, size, room, pages))
+        Some(self.contents(ino)?.plan(offset, size, room, pages))
     }
 
     pub(super) fn target(&mut self, ino: InodeNo) -> Option<Bytes> {
@@ -386,7 +390,11 @@ impl Memory {
     }
 
     /// Changes what is known of a directory, if anything is.
-    fn work_on(&mut self, directory: InodeNo, work: impl FnOnce(&mut Directory, Tenures<'_>)) {
+    pub(super) fn work_on(
+        &mut self,
+        directory: InodeNo,
+        work: impl FnOnce(&mut Directory, Tenures<'_>),
+    ) {
         let known = self.files.get_mut(&directory).and_then(|file| file.directory.take());
         let Some(mut known) = known else { return };
         work(&mut known, &|ino| self.files.get(&ino)?.tenure);

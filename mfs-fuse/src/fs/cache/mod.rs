@@ -16,6 +16,7 @@ mod directory;
 mod entries;
 mod followed;
 mod handles;
+mod holes;
 mod idle;
 mod lent;
 mod memory;

@@ -1,0 +1,42 @@
+//! Where a file that nobody can write has no holes. grep(1) asks that of each large file, and its home would have to open it.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use mfs::lease::Stamp;
+use mfs::types::{InodeNo, Leases};
+
+use super::node::NodeCache;
+
+// === impl NodeCache ===
+
+impl NodeCache {
+    /// Where the next hole begins, or the file ends, if there is known to be data at this offset (lseek(2), SEEK_HOLE).
+    pub(in crate::fs) fn hole_after(
+        &self,
+        now: Duration,
+        ino: InodeNo,
+        offset: u64,
+    ) -> Option<u64> {
+        self.known(now, (ino, Leases::HANDLE), |memory| {
+            let dense = &memory.contents(ino)?.dense;
+            dense.contains(&offset).then_some(dense.end)
+        })
+    }
+
+    /// Its home has found the next hole after these bytes; `stamp` is what [`Self::reading`] gave.
+    pub(in crate::fs) fn note_dense(
+        &self,
+        now: Duration,
+        stamp: Stamp,
+        ino: InodeNo,
+        dense: Range<u64>,
+    ) {
+        let mut inner = self.inner.lock();
+        if inner.holder.has_kept(now, stamp, ino, Leases::HANDLE)
+            && let Some(contents) = inner.memory.contents(ino)
+        {
+            contents.dense = dense;
+        }
+    }
+}
