@@ -3,6 +3,7 @@ import contextlib
 import json
 import os
 import random
+import sqlite3
 import subprocess
 import sys
 import tempfile
@@ -190,14 +191,37 @@ def chores(directory, inputs):
     os.chdir(tempfile.mkdtemp(dir=directory))
     yield "overwrite a small file", repeated(200, "echo $n > state")
     yield "overwrite and read it", repeated(200, "echo $n > state; read n < state")
+    yield "append a line to it", repeated(200, "echo $n >> state")
     yield "cp -a of 60 C files into the mount", timed(f"cp -a {inputs}/project first")
     yield "cp -a of those", timed("cp -a first second")
     yield "sed -i of them", timed("sed -i s/a/b/ second/*.c")
     yield "make -j2 of them", timed("make -s -j2 -C first")
 
 
+def spool(directory, inputs):
+    os.chdir(tempfile.mkdtemp(dir=directory))
+    run(f"{inputs}/loops create . 2000 0 1 600")
+    yield "list 2,000 files and remove the first", growth.each(lambda _: os.unlink(min(os.listdir())), range(50))
+
+
+def database(directory, _inputs):
+    """sqlite opens its file for writing whatever it is asked. Each row has a connection of its own."""
+    def asked(statements, name="large.db"):
+        with contextlib.closing(sqlite3.connect(f"{directory}/{name}", isolation_level=None)) as base:
+            return growth.each(lambda statement: base.execute(statement).fetchall(), statements)
+
+    rows = 100_000
+    if not os.listdir(directory):
+        asked([f"CREATE TABLE t AS WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) SELECT i, randomblob(190) AS b FROM n"])
+        asked(["CREATE TABLE t(i)"], "small.db")
+    yield "sqlite, search a table of 20 MB", asked(["SELECT sum(i) FROM t"])
+    yield "fetch one of its rows", asked([f"SELECT b FROM t WHERE rowid = {row}" for row in random.sample(range(rows), 300)])
+    yield "change each hundredth", asked(["UPDATE t SET b = randomblob(190) WHERE i % 100 = 0"])
+    yield "a transaction of one row", asked(["INSERT INTO t VALUES(1)"] * 100, "small.db")
+
+
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
-    "listed": listed, "things": things, "busy": busy, "chores": chores}
+    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
