@@ -172,7 +172,7 @@ impl Asker {
 
     /// Whether the process lives in a pid namespace of its own, as those of a job do.
     pub fn is_apart(self) -> bool {
-        static OURS: LazyLock<Option<u64>> = LazyLock::new(|| namespace(std::process::id()));
+        static OURS: LazyLock<Option<u64>> = LazyLock::new(|| namespace(&own_link("ns/pid")?));
         let theirs = self.namespace();
         theirs.is_some() && theirs != *OURS
     }
@@ -184,7 +184,8 @@ impl Asker {
 
     /// The number of its pid namespace.
     fn namespace(self) -> Option<u64> {
-        if self.tid == 0 { None } else { namespace(self.tid) }
+        static LINKS: Statuses = Statuses::new("ns/pid");
+        if self.tid == 0 { None } else { namespace(&LINKS.read_link(self.tid)?) }
     }
 
     /// Whether the thread is in rename(2). `false` also where it cannot be read.
@@ -286,8 +287,7 @@ impl Asker {
     /// Capabilities of another user namespace are none over our files.
     fn in_our_user_namespace(self) -> bool {
         static LINKS: Statuses = Statuses::new("ns/user");
-        static OURS: LazyLock<Option<Vec<u8>>> =
-            LazyLock::new(|| LINKS.read_link(std::process::id()));
+        static OURS: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| own_link("ns/user"));
         let theirs = LINKS.read_link(self.tid);
         theirs.is_some() && theirs == *OURS
     }
@@ -357,12 +357,15 @@ impl Status {
     }
 }
 
+/// A link of this process. The answer is kept for good, so it must not depend on a free descriptor, as that of [`Statuses`] does.
+fn own_link(name: &str) -> Option<Vec<u8>> {
+    Some(fs::read_link(format!("/proc/self/{name}")).ok()?.into_os_string().into_encoded_bytes())
+}
+
 /// The number of the pid namespace of a process, which the link names as `pid:[4026531836]` (namespaces(7)). The link is read
 /// and not followed, as by stat(2), which takes longer.
-fn namespace(tid: u32) -> Option<u64> {
-    static LINKS: Statuses = Statuses::new("ns/pid");
-    let link = String::from_utf8(LINKS.read_link(tid)?).ok()?;
-    link.strip_prefix("pid:[")?.strip_suffix(']')?.parse().ok()
+fn namespace(link: &[u8]) -> Option<u64> {
+    str::from_utf8(link).ok()?.strip_prefix("pid:[")?.strip_suffix(']')?.parse().ok()
 }
 
 /// The number and the second argument in a line `72 0x3 0x25 0x7ffc 0x0 0x0 0x0 0x7ffc 0x7f1d`
