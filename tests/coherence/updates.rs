@@ -44,8 +44,7 @@ fn what_is_read_in_sequence_is_fetched_ahead(two: &Two<'_>) {
 
 /// Its attributes, and so its length, went with the name.
 fn a_file_without_a_name_is_fetched_ahead(two: &Two<'_>) {
-    let program =
-        "write(0, b'x'); os.unlink('f')\nfor at in range(0, 300 * 512, 512): check(at, 512)";
+    let program = "os.unlink('f')\nfor at in range(0, 300 * 512, 512): check(at, 512)";
     let sent = sent_by(two, program);
     assert!(sent["Read"] < 200, "{sent:?}");
 }
