@@ -16,6 +16,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(files, ["."])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("descriptor.bin"), descriptors.encode_to_vec())?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
+    // Most files have none, and a listing has thousands of files.
+    tonic_prost_build::configure()
+        .bytes(".")
+        .boxed(".mfs.v1.Attr.xattrs")
+        .compile_fds(descriptors)?;
     Ok(())
 }

@@ -14,7 +14,7 @@ use super::open_file::{Body, OpenFile};
 use super::programs::Purpose;
 use super::sys;
 use super::tree::{Node, attr_of};
-use super::xattr::is_open_plain;
+use super::xattr::summarise_open;
 use crate::types::{
     AccessMode, Attr, Caller, Errno, FileId, FileKind, SetAttr, SetTime, StatFs, Timestamp,
 };
@@ -110,13 +110,13 @@ impl OpenFile {
         }
     }
 
-    /// [`Self::attr`], and whether there are extended ones.
+    /// [`Self::attr`], with a summary of the extended ones.
     ///
     /// # Errors
     /// Those of statx(2).
     pub fn whole_attr(&self) -> Result<Attr, Errno> {
-        let plain = self.as_fd().is_some_and(is_open_plain);
-        Ok(Attr { plain, ..self.attr()? })
+        let xattrs = self.as_fd().map(summarise_open).unwrap_or_default();
+        Ok(Attr { xattrs, ..self.attr()? })
     }
 
     /// Changes attributes, also after it was unlinked. For a new size it is enough that it was opened

@@ -158,7 +158,10 @@ fn complete(tree: &Tree, directory: &Found, raw: RawEntry, attributes: bool) -> 
 
 /// About how long the entry is on the wire; its attributes take some 130 bytes.
 fn size_of(entry: &DirEntry) -> usize {
-    let attributes = entry.entry.as_ref().map_or(0, |found| found.file.as_bytes().len() + 150);
+    let attributes = entry
+        .entry
+        .as_ref()
+        .map_or(0, |found| found.file.as_bytes().len() + 150 + found.attr.xattrs.weight());
     entry.name.as_bytes().len() + 40 + attributes
 }
 

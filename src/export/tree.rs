@@ -31,9 +31,9 @@ use super::pinned::Pinned;
 use super::programs::Programs;
 use super::sys::{self, HandleUse, KernelHandle};
 use super::watch::Watch;
-use super::xattr::is_plain;
+use super::xattr::summarise;
 use crate::types::op::Entry;
-use crate::types::{Attr, Caller, Errno, FileId, FileKind, FileName, InodeNo, Timestamp};
+use crate::types::{Attr, Caller, Errno, FileId, FileKind, FileName, InodeNo, Timestamp, Xattrs};
 
 /// What all operations of one export share.
 #[derive(Debug)]
@@ -358,10 +358,11 @@ impl Tree {
         Ok(Entry { file: self.file_id(node)?, attr: self.whole_attr(node)? })
     }
 
-    /// [`Self::attr`], and whether there are extended ones.
+    /// [`Self::attr`], with a summary of the extended ones.
     pub(super) fn whole_attr(&self, node: &Node) -> Result<Attr, Errno> {
-        let plain = matches!(node, Node::File(found) if is_plain(found.as_fd()));
-        Ok(Attr { plain, ..self.attr(node)? })
+        let xattrs =
+            if let Node::File(found) = node { summarise(found.as_fd()) } else { Xattrs::Unknown };
+        Ok(Attr { xattrs, ..self.attr(node)? })
     }
 
     /// Has the operation under way find a file by its id that it has reached or made.
@@ -420,7 +421,7 @@ impl Tree {
                 mtime: Timestamp::default(),
                 ctime: Timestamp::default(),
                 btime: None,
-                plain: false,
+                xattrs: Xattrs::Unknown,
                 noatime: true,
                 owns_name: false,
             }),
@@ -522,7 +523,7 @@ pub(super) fn attr_of(stat: &Statx, ino: InodeNo, noatime: &NoAtime) -> Result<A
         mtime: time(stat.stx_mtime),
         ctime: time(stat.stx_ctime),
         btime: has_birth.then(|| time(stat.stx_btime)),
-        plain: false,
+        xattrs: Xattrs::Unknown,
         noatime: noatime.is_set(),
         owns_name: (stat.stx_attributes_mask - stat.stx_attributes)
             .contains(StatxAttributes::MOUNT_ROOT),

@@ -11,7 +11,7 @@ use super::Export;
 use super::impersonate::Impersonation;
 use super::mounts::proc_path;
 use super::tree::Node;
-use crate::types::{Caller, Errno, FileId, SetXattrMode, XattrName};
+use crate::types::{Caller, Errno, FileId, SetXattrMode, XattrName, XattrSummary, Xattrs};
 use std::os::fd::{AsFd, BorrowedFd};
 
 /// Longest value, and longest list of names (XATTR_SIZE_MAX, XATTR_LIST_MAX), bytes.
@@ -81,14 +81,34 @@ impl Export {
     }
 }
 
-/// Whether a file is known to have no extended attributes.
-pub(super) fn is_plain(file: BorrowedFd<'_>) -> bool {
-    rustix::fs::listxattr_query(proc_path(file)) == Ok(0)
+/// What goes with the attributes of a file.
+pub(super) fn summarise(file: BorrowedFd<'_>) -> Xattrs {
+    let path = proc_path(file);
+    summarise_by(
+        |names| rustix::fs::listxattr(&path, names),
+        |name, value| rustix::fs::getxattr(&path, name, value),
+    )
 }
 
 /// The same by a descriptor that is not O_PATH, for which no path need be looked up.
-pub(super) fn is_open_plain(file: BorrowedFd<'_>) -> bool {
-    rustix::fs::flistxattr_query(file) == Ok(0)
+pub(super) fn summarise_open(file: BorrowedFd<'_>) -> Xattrs {
+    summarise_by(
+        |names| rustix::fs::flistxattr(file, names),
+        |name, value| rustix::fs::fgetxattr(file, name, value),
+    )
+}
+
+/// What does not fit, or cannot be read, is left to who asks for it.
+fn summarise_by(
+    list: impl FnOnce(&mut [u8]) -> rustix::io::Result<usize>,
+    get: impl Fn(&[u8], &mut [u8]) -> rustix::io::Result<usize>,
+) -> Xattrs {
+    let [mut names, mut value] = [[0; XattrSummary::MAX_LEN]; 2];
+    let Ok(length) = list(&mut names) else { return Xattrs::Unknown };
+    Xattrs::summarise(&names[..length], |name| {
+        let length = get(name, &mut value).ok()?;
+        Some(Bytes::copy_from_slice(&value[..length]))
+    })
 }
 
 /// Reads with a small buffer, and with the largest if that is not enough.

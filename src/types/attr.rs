@@ -1,6 +1,6 @@
 //! Attributes: what `stat(2)` shows of a file, and what may be set of it.
 
-use super::InodeNo;
+use super::{InodeNo, Xattrs};
 
 /// The kind of a file, `st_mode & S_IFMT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -61,8 +61,8 @@ pub struct Attr {
     pub ctime: Timestamp,
     /// Creation, where the file system has it.
     pub btime: Option<Timestamp>,
-    /// It is known to have no extended attributes, and so no access control list.
-    pub plain: bool,
+    /// What is known of its extended attributes.
+    pub xattrs: Xattrs,
     /// To read it is known not to change its time of access (`noatime` and `ro`, mount(8)).
     pub noatime: bool,
     /// It is known not to be mounted on the name that it was found by: whoever changes that name changes this file.

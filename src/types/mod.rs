@@ -15,6 +15,7 @@ mod name;
 mod node;
 pub mod op;
 mod permissions;
+mod xattrs;
 
 pub use attr::{Attr, DataVersion, FileKind, SetAttr, SetTime, StatFs, Timestamp};
 pub use caller::{Caller, Capabilities};
@@ -30,3 +31,4 @@ pub use ids::{
 pub use lock::{MAX_RANGES, ParkingToken};
 pub use name::{FileName, NameError, XattrName};
 pub use node::{NodeId, NodeIdError, NodeName, NodeNameError, NodeNumber};
+pub use xattrs::{XattrSummary, Xattrs};

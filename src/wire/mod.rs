@@ -18,6 +18,7 @@ pub mod moving;
 mod operation;
 mod outcome;
 mod value;
+mod xattrs;
 
 pub use error::{Malformed, Problem, Undecodable};
 pub use greeting::{Hello, Purpose, VersionMismatch, Versions, Welcome, features};

@@ -5,15 +5,15 @@ use mfs_proto::v1;
 use smallvec::SmallVec;
 
 use super::error::{Malformed, Problem};
-use super::field;
 use super::message::{decode_errno, encode_errno};
+use super::{field, xattrs};
 use crate::types::op::{
     DirEntry, Entry, HeldLock, Listing, LockFamily, LockHolder, LockKind, LockRange, Opened,
     ReadDir, Written,
 };
 use crate::types::{
     Access, Attr, Caller, Capabilities, DataVersion, FileKind, OpenProof, SeekWhence, SetAttr,
-    SetTime, SetXattrMode, StatFs,
+    SetTime, SetXattrMode, StatFs, Xattrs,
 };
 
 /// Longest path, bytes: PATH_MAX.
@@ -114,7 +114,8 @@ impl From<Attr> for v1::Attr {
             ctime_nanos: attr.ctime.nanos,
             btime_seconds: attr.btime.map(|time| time.seconds),
             btime_nanos: attr.btime.map_or(0, |time| time.nanos),
-            plain: attr.plain,
+            plain: attr.xattrs == Xattrs::None,
+            xattrs: xattrs::encode(&attr.xattrs),
             noatime: attr.noatime,
             owns_name: attr.owns_name,
         }
@@ -144,7 +145,7 @@ impl TryFrom<v1::Attr> for Attr {
             mtime: field::timestamp("attr.mtime_nanos", attr.mtime_seconds, attr.mtime_nanos)?,
             ctime: field::timestamp("attr.ctime_nanos", attr.ctime_seconds, attr.ctime_nanos)?,
             btime,
-            plain: attr.plain,
+            xattrs: xattrs::decode(attr.plain, attr.xattrs.as_deref())?,
             noatime: attr.noatime,
             owns_name: attr.owns_name,
         })

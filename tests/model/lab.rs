@@ -11,7 +11,7 @@ use mfs::types::op::{
     ReadDir, Release, SetAttributes, Unlink, Write, Written,
 };
 use mfs::types::{
-    Access, Attr, Caller, Errno, FileId, FileName, NodeId, OpenFlags, OpenId, SetAttr,
+    Access, Attr, Caller, Errno, FileId, FileName, NodeId, OpenFlags, OpenId, SetAttr, Xattrs,
 };
 
 /// An export of a temporary directory.
@@ -207,7 +207,7 @@ impl Lab {
 
 /// What a glance shows of this: not whether there are extended attributes.
 pub(crate) fn as_glanced(outcome: Outcome) -> Outcome {
-    let plainly = |attr: Attr| Attr { plain: false, ..attr };
+    let plainly = |attr: Attr| Attr { xattrs: Xattrs::Unknown, ..attr };
     match outcome {
         Outcome::Attr(attr) => Outcome::Attr(plainly(attr)),
         Outcome::Entry(Entry { file, attr }) => Outcome::Entry(Entry { file, attr: plainly(attr) }),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mfs::types::op::Entry;
-use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, Timestamp};
+use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, Timestamp, Xattrs};
 
 /// A moment in which every lease is good.
 pub(crate) const NOW: Duration = Duration::from_secs(100);
@@ -47,7 +47,7 @@ pub(crate) fn entry(number: u64) -> Entry {
         mtime: time,
         ctime: time,
         btime: Some(time),
-        plain: true,
+        xattrs: Xattrs::None,
         noatime: false,
         owns_name: true,
     };

@@ -59,7 +59,9 @@ fn error_codes_have_the_names_and_numbers_of_errno() {
 #[test]
 fn full_messages_fit_the_limit() {
     use mfs::types::op::{DirEntry, Entry, Listing, Outcome, ReadDir};
-    use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, Leases, RequestId, Timestamp};
+    use mfs::types::{
+        Attr, FileId, FileKind, FileName, InodeNo, Leases, RequestId, Timestamp, Xattrs,
+    };
     use mfs::wire::Reply;
 
     let ino = InodeNo::new((1 << 63) - 1).expect("not 0");
@@ -79,7 +81,7 @@ fn full_messages_fit_the_limit() {
         mtime: time,
         ctime: time,
         btime: Some(time),
-        plain: true,
+        xattrs: Xattrs::None,
         noatime: true,
         owns_name: true,
     };

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::types::op;
-use mfs::types::{AccessMode, Attr, Errno, InodeNo, SetAttr, SetXattrMode, StatFs, XattrName};
+use mfs::types::{
+    AccessMode, Attr, Errno, InodeNo, SetAttr, SetXattrMode, StatFs, XattrName, Xattrs,
+};
 
 use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
@@ -15,9 +17,6 @@ use super::{MountedFs, Place, Request, acl};
 
 /// Longest that `df` of a path inside a node waits for that node, before it shows nothing of it.
 const STATFS_PATIENCE: Duration = Duration::from_secs(2);
-
-/// The label of SELinux, for which ls(1) asks with each file.
-const LABEL_XATTR: &[u8] = b"security.selinux";
 
 // === impl MountedFs ===
 
@@ -282,7 +281,7 @@ impl MountedFs {
         let list: Vec<u8> =
             names.iter().flat_map(|name| name.as_bytes().iter().copied().chain([0])).collect();
         // Of these the kernel does not know who may see them.
-        if !names.iter().any(|name| name.as_bytes().starts_with(b"trusted.")) {
+        if !names.iter().any(|name| name.as_bytes().starts_with(Xattrs::TRUSTED)) {
             cache.note_xattr_names(since_boot(), stamp, place.home, &list, leases);
         }
         Ok(list.into())
@@ -313,7 +312,7 @@ impl MountedFs {
 /// ask for that of the next file (coreutils, `getfilecon_cache`).
 pub(super) fn unlabelled(name: &XattrName, errno: Errno) -> Errno {
     match errno {
-        Errno::NoData if &name.as_bytes()[..] == LABEL_XATTR => Errno::OpNotSupp,
+        Errno::NoData if &name.as_bytes()[..] == Xattrs::LABEL => Errno::OpNotSupp,
         errno => errno,
     }
 }

@@ -252,14 +252,16 @@ impl MountedFs {
         };
         // The kernel asks before it writes, or gives it another owner.
         let is_new = || self.nodes.local(node).is_some_and(|local| local.is_new(home));
-        let is_plain = || self.cache.behind.is_plain((node, home)) || self.is_unmade(ino);
-        if &name.as_bytes()[..] == CAPABILITY_XATTR && (is_new() || is_plain()) {
+        let has_none =
+            || self.cache.behind.lacks((node, home), CAPABILITY_XATTR) || self.is_unmade(ino);
+        if &name.as_bytes()[..] == CAPABILITY_XATTR && (is_new() || has_none()) {
             return Some(Err(Errno::NoData));
         }
         // It asks before each change of a name by who does not own the directory.
         let is_acl = name.as_bytes().starts_with(ACL_XATTRS);
-        let was_plain = || self.attr_before((node, home)).is_some_and(|before| before.plain);
-        if is_acl && (was_plain() || self.cache.node(node).lacks_acls(since_boot(), home)) {
+        let had_none =
+            || self.attr_before((node, home)).is_some_and(|before| before.xattrs.lacks_acls());
+        if is_acl && (had_none() || self.cache.node(node).lacks_acls(since_boot(), home)) {
             return Some(Err(Errno::NoData));
         }
         let look = |cache: &NodeCache, now| cache.xattr(now, asker.uid, home, name);
@@ -273,7 +275,9 @@ impl MountedFs {
             return None;
         }
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
-        let look = |cache: &NodeCache, now| cache.xattr_names(now, home);
+        // Another node lets nobody but root have capabilities.
+        let is_privileged = asker.uid == 0 || self.nodes.local(node).is_some();
+        let look = |cache: &NodeCache, now| cache.xattr_names(now, home, is_privileged);
         counted(Ask::ListXattr, &self.cache.node(node), look)
     }
 

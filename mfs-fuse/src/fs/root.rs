@@ -9,6 +9,7 @@ use mfs::telemetry::Snapshot;
 use mfs::telemetry::instruments::Keeper;
 use mfs::types::{
     Attr, Errno, FileKind, FileName, InodeNo, NodeId, NodeName, NodeNumber, StatFs, Timestamp,
+    Xattrs,
 };
 
 use super::MountedFs;
@@ -79,7 +80,7 @@ impl MountedFs {
             mtime: self.mounted_at,
             ctime: self.mounted_at,
             btime: None,
-            plain: false,
+            xattrs: Xattrs::Unknown,
             noatime: false,
             owns_name: false,
         };

@@ -14,7 +14,7 @@ use mfs::types::op::{
 };
 use mfs::types::{
     Access, Attr, Caller, DataVersion, Errno, FileId, FileKind, FileName, InodeNo, LockOwner,
-    NodeId, OpenId, OpenProof, Timestamp,
+    NodeId, OpenId, OpenProof, Timestamp, Xattrs,
 };
 
 use super::tree::{Guard, Opens, Tree};
@@ -244,7 +244,7 @@ fn attr(file: &FakeFile) -> Attr {
         mtime: time,
         ctime: time,
         btime: None,
-        plain: false,
+        xattrs: Xattrs::Unknown,
         noatime: false,
         owns_name: true,
     }

@@ -11,7 +11,7 @@ use crate::types::op::{
 };
 use crate::types::{
     Attr, Epoch, Errno, FileId, FileKind, InodeNo, Leases, LockOwner, NodeId, NodeName, NodeNumber,
-    OpenId, OpenProof, Sequence, SessionId, Slot, StatFs, Timestamp, Verifier,
+    OpenId, OpenProof, Sequence, SessionId, Slot, StatFs, Timestamp, Verifier, Xattrs,
 };
 use crate::wire::{
     Failure, MAX_IO, Origin, ProtocolCode, Refusal, Reply, Request, ReturnLease, Welcome, features,
@@ -83,7 +83,7 @@ pub(crate) fn entry(name: &str) -> Entry {
         mtime: time,
         ctime: time,
         btime: None,
-        plain: false,
+        xattrs: Xattrs::Unknown,
         noatime: false,
         owns_name: true,
     };

@@ -210,7 +210,7 @@ impl Export {
         let attr = self.tree.attr(&node)?;
         let is_settled = attr.ctime.seconds.saturating_add(2) < clock::unix_seconds().cast_signed();
         if is_settled && attr.ctime == seen.ctime {
-            return Ok(Attr { plain: seen.plain, ..attr });
+            return Ok(Attr { xattrs: seen.xattrs.clone(), ..attr });
         }
         self.tree.whole_attr(&node)
     }

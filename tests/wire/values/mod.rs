@@ -8,7 +8,7 @@ use mfs::types::op::{DirEntry, Entry, Listing, LockKind, LockRange};
 use mfs::types::{
     Access, AccessMode, Attr, Caller, Capabilities, DataVersion, Epoch, FallocateMode, FileId,
     FileKind, FileName, InodeNo, Leases, LockOwner, OpenFlags, OpenId, OpenProof, RenameFlags,
-    RequestId, SessionId, SetAttr, SetTime, StatFs, Timestamp, XattrName,
+    RequestId, SessionId, SetAttr, SetTime, StatFs, Timestamp, XattrName, XattrSummary, Xattrs,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -147,15 +147,26 @@ fn version() -> impl Strategy<Value = DataVersion> {
     })
 }
 
+fn xattrs() -> impl Strategy<Value = Xattrs> {
+    let value = || option::of(vec(any::<u8>(), 0..=XattrSummary::MAX_LEN).prop_map(Bytes::from));
+    let some = (xattr(), any::<bool>(), [value(), value(), value()]).prop_map(
+        |(name, has_trusted, values)| {
+            let names = name.as_bytes().iter().copied().chain([0]).collect();
+            Xattrs::Some(XattrSummary { names, has_trusted, values }.into())
+        },
+    );
+    prop_oneof![Just(Xattrs::Unknown), Just(Xattrs::None), some].boxed()
+}
+
 fn attr() -> impl Strategy<Value = Attr> {
     let what = (ino(), kind(), mode(), any::<u32>(), any::<u32>(), any::<u32>());
     let size = (any::<u64>(), any::<u64>(), any::<u32>(), any::<(u32, u32)>());
     let times = (timestamp(), timestamp(), timestamp(), option::of(timestamp()));
-    (what, size, (times, any::<(bool, bool, bool)>())).prop_map(
+    (what, size, (times, (xattrs(), any::<bool>(), any::<bool>()))).prop_map(
         |(
             (ino, kind, mode, nlink, uid, gid),
             (size, blocks, block_size, rdev),
-            ((atime, mtime, ctime, btime), (plain, noatime, owns_name)),
+            ((atime, mtime, ctime, btime), (xattrs, noatime, owns_name)),
         )| Attr {
             ino,
             kind,
@@ -171,7 +182,7 @@ fn attr() -> impl Strategy<Value = Attr> {
             mtime,
             ctime,
             btime,
-            plain,
+            xattrs,
             noatime,
             owns_name,
         },

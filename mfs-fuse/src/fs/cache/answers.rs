@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mfs::client::Answered;
 use mfs::lease::Stamp;
 use mfs::types::op::{Entry, Listing, Opened};
-use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, OpenFlags, XattrName};
+use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, OpenFlags, XattrName, Xattrs};
 
 use super::deferred::KeptNames;
 use super::memory::{Memory, bare};
@@ -116,7 +116,7 @@ impl NodeCache {
     ) {
         let value = match &answer.result {
             // Of these the kernel does not know who may see them.
-            _ if name.as_bytes().starts_with(b"trusted.") => return,
+            _ if name.as_bytes().starts_with(Xattrs::TRUSTED) => return,
             Ok(value) => Some(&value[..]),
             Err(Errno::NoData) => None,
             Err(_) => return,

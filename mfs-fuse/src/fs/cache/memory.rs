@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mfs::types::op::{DirEntry, Entry};
-use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, Leases, XattrName};
+use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, Leases, XattrName, Xattrs};
 
 use super::contents::Contents;
 use super::directory::{Directory, Name, Tenure, Tenures};
@@ -48,8 +48,6 @@ struct Remembered {
     /// Values by name; `None`: there is none.
     xattrs: Vec<(XattrName, Option<Bytes>)>,
     xattr_names: Option<Bytes>,
-    /// It has no extended attributes.
-    is_plain: bool,
     directory: Option<Box<Directory>>,
     permissions: Option<Box<Permissions>>,
     contents: Option<Contents>,
@@ -99,7 +97,6 @@ impl Memory {
             file.target = None;
             file.xattrs = Vec::new();
             file.xattr_names = None;
-            file.is_plain = false;
         }
         if leases.contains(Leases::PLACE) {
             file.permissions = None;
@@ -188,16 +185,22 @@ impl Memory {
     /// The value of an extended attribute; inside, `None` if there is none.
     pub(super) fn xattr(&mut self, ino: InodeNo, name: &XattrName) -> Option<Option<Bytes>> {
         let file = self.get(ino)?;
-        if file.is_plain {
-            return Some(None);
+        if let Some(Attr { xattrs, .. }) = &file.attr {
+            let value = xattrs.value(name.as_bytes());
+            if value.is_some() || xattrs.lacks(name.as_bytes()) {
+                return Some(value.cloned());
+            }
         }
         let known = &file.xattrs;
         known.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone())
     }
 
-    pub(super) fn xattr_names(&mut self, ino: InodeNo) -> Option<Bytes> {
+    pub(super) fn xattr_names(&mut self, ino: InodeNo, is_privileged: bool) -> Option<Bytes> {
         let file = self.get(ino)?;
-        if file.is_plain { Some(Bytes::new()) } else { file.xattr_names.clone() }
+        match file.attr.as_ref().map(|attr| &attr.xattrs) {
+            None | Some(Xattrs::Unknown) => file.xattr_names.clone(),
+            Some(told) => told.names(is_privileged),
+        }
     }
 
     /// Whether what is known of a directory's names holds for who reaches it by this id.
@@ -253,7 +256,6 @@ impl Memory {
         let file = self.make(attr.ino);
         file.tenure = file.tenure.or(new);
         file.attr = Some(attr.clone());
-        file.is_plain |= attr.plain;
         self.weigh(attr.ino);
     }
 
@@ -457,6 +459,7 @@ impl Remembered {
             + length(&self.target)
             + length(&self.xattr_names)
             + xattrs
+            + self.attr.as_ref().map_or(0, |attr| attr.xattrs.weight())
             + directory
             + self.permissions.as_deref().map_or(0, size_of_val)
             + self.proofs.weight()

@@ -402,8 +402,8 @@ impl NodeCache {
     }
 
     /// The names of the extended attributes, each ended by a NUL.
-    pub fn xattr_names(&self, now: Duration, ino: InodeNo) -> Option<Bytes> {
-        self.known(now, (ino, Leases::ATTRIBUTES), |memory| memory.xattr_names(ino))
+    pub fn xattr_names(&self, now: Duration, ino: InodeNo, is_privileged: bool) -> Option<Bytes> {
+        self.known(now, (ino, Leases::ATTRIBUTES), |memory| memory.xattr_names(ino, is_privileged))
     }
 
     /// The file behind a name with its attributes, or ENOENT.

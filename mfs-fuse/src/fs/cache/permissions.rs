@@ -44,7 +44,8 @@ impl NodeCache {
 
     /// Whether such a directory is known to have no access control lists.
     pub(in crate::fs) fn lacks_acls(&self, now: Duration, ino: InodeNo) -> bool {
-        self.known(now, (ino, Leases::PLACE), |memory| Some(memory.permissions(ino)?.attr.plain))
-            == Some(true)
+        self.known(now, (ino, Leases::PLACE), |memory| {
+            Some(memory.permissions(ino)?.attr.xattrs.lacks_acls())
+        }) == Some(true)
     }
 }

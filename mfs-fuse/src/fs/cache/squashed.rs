@@ -11,17 +11,16 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use mfs::types::{InodeNo, Leases, XattrName};
+use mfs::types::{InodeNo, Leases, XattrName, Xattrs};
 
 use super::node::{Inner, NodeCache};
-use crate::fs::acl;
 
 /// The user that the kernel refuses nothing.
 pub(super) const ROOT: u32 = 0;
 
 /// Where the access control list of a file is kept (acl(5)); it may refuse somebody what the mode allows.
 static ACL: LazyLock<XattrName> =
-    LazyLock::new(|| XattrName::parse(acl::ACCESS).expect("it is a name"));
+    LazyLock::new(|| XattrName::parse(Xattrs::ACL).expect("it is a name"));
 
 /// A permission, as its bits in the mode for owner, group and others.
 #[derive(Debug, Clone, Copy)]

@@ -8,7 +8,7 @@ use mfs::client::{Answered, Returns, SessionLeases};
 use mfs::types::op::{DirEntry, Entry, Listing, Opened};
 use mfs::types::{
     Attr, Errno, FileId, FileKind, FileName, InodeNo, Leases, OpenFlags, OpenProof, RenameFlags,
-    Timestamp, XattrName,
+    Timestamp, XattrName, Xattrs,
 };
 use mfs::wire::features;
 
@@ -61,7 +61,7 @@ fn entry(number: u64, size: u64) -> Entry {
         mtime: time,
         ctime: time,
         btime: None,
-        plain: false,
+        xattrs: Xattrs::Unknown,
         noatime: false,
         owns_name: true,
     };
@@ -485,7 +485,8 @@ fn root_that_is_not_trusted_finds_what_anybody_may() {
         [(0o711, true, true), (0o750, true, false), (0o705, true, false), (0o755, false, false)]
     {
         let node = node(false);
-        node.note_changed(NOW, node.stamp(), &Attr { mode, plain, ..entry(1, 0).attr });
+        let xattrs = if plain { Xattrs::None } else { Xattrs::Unknown };
+        node.note_changed(NOW, node.stamp(), &Attr { mode, xattrs, ..entry(1, 0).attr });
         look_up(&node, "a", Ok(entry(2, 7)));
         assert_eq!(found(&node, "a"), Some(Ok(2)));
         assert!(node.lend(NOW, ino(2), ino(2)).is_some(), "attributes need no permission");

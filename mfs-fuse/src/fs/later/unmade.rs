@@ -18,7 +18,7 @@ use bytes::BytesMut;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::op::{self, Contents, MAX_OPENED};
-use mfs::types::{Access, Attr, Errno, FileKind, FileName, InodeNo, OpenFlags, SetAttr};
+use mfs::types::{Access, Attr, Errno, FileKind, FileName, InodeNo, OpenFlags, SetAttr, Xattrs};
 use tokio::sync::Notify;
 
 use super::making::Making;
@@ -169,7 +169,8 @@ impl MountedFs {
         let before = ((node, home), cache.attr_if_held(now, home));
         let under_way = self.cache.later.begin(before, name, None)?;
         // A default access control list would decide its mode.
-        let before = under_way.change.before.as_ref().filter(|before| before.plain)?;
+        let before =
+            under_way.change.before.as_ref().filter(|before| before.xattrs.lacks_acls())?;
         // The lease is looked at once more: a home that has asked for it meanwhile was not told to wait for this.
         let deferred = Deferred::creation(&cache, since_boot(), at, name)?;
         let fh = self.handles.reserve();
@@ -298,6 +299,7 @@ fn new_in(directory: &Attr, maker: Asker, mode: u16) -> Attr {
         mtime: now,
         ctime: now,
         btime: None,
+        xattrs: Xattrs::Unknown,
         ..directory.clone()
     }
 }

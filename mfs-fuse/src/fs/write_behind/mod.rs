@@ -304,11 +304,11 @@ impl WriteBehind {
         }
     }
 
-    /// Whether a file that is leased is known to have no extended attributes.
-    pub(super) fn is_plain(&self, key: Key) -> bool {
+    /// Whether a file that is leased is known not to have this extended attribute.
+    pub(super) fn lacks(&self, key: Key, name: &[u8]) -> bool {
         let files = self.files.lock();
         let file = files.get(&key).filter(|file| file.leased);
-        file.and_then(|file| file.attr.as_ref()).is_some_and(|attr| attr.plain)
+        file.and_then(|file| file.attr.as_ref()).is_some_and(|attr| attr.xattrs.lacks(name))
     }
 
     /// A file is changed otherwise than by what is kept back.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use mfs::clock::since_boot;
-use mfs::types::{Attr, Errno, InodeNo, SetAttr, SetTime, Timestamp};
+use mfs::types::{Attr, Errno, InodeNo, SetAttr, SetTime, Timestamp, Xattrs};
 use mfs::wire::features;
 
 use super::{Batch, Key, MountedFs, WriteBehind, unless_killed};
@@ -77,7 +77,9 @@ impl WriteBehind {
         let files = self.files.lock();
         let Some(file) = files.get(&key).filter(|file| file.leased) else { return false };
         let set = file.batch.as_ref().and_then(|batch| batch.set.mode);
-        file.attr.as_ref().is_some_and(|attr| attr.plain && set.unwrap_or(attr.mode) <= 0o777)
+        file.attr
+            .as_ref()
+            .is_some_and(|attr| attr.xattrs.lacks(Xattrs::ACL) && set.unwrap_or(attr.mode) <= 0o777)
     }
 
     /// Keeps what is set of a file. What it is like then; `None`: it is not to be kept.
@@ -188,7 +190,7 @@ mod tests {
             mtime: Timestamp::default(),
             ctime: Timestamp::default(),
             btime: None,
-            plain: true,
+            xattrs: Xattrs::None,
             noatime: false,
             owns_name: true,
         };

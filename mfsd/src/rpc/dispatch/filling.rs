@@ -3,8 +3,8 @@
 //! That is seen to after the creation was noted as done (`once`). So a daemon that is killed in between leaves an open file, of
 //! which its client hears that nothing is in it; and to write the same once more does no harm.
 
+use mfs::types::OpenId;
 use mfs::types::op::{Contents, Operation, Outcome};
-use mfs::types::{Attr, OpenId};
 
 use super::Job;
 use crate::rpc::opens_of::OpensOf;
@@ -29,8 +29,7 @@ impl<T: Tree> Job<T> {
         let is_whole = self.write_contents(contents, create.open, &opens);
         let attr = opens.find(create.open).and_then(|open| T::attr_of_open(&open).ok());
         let Some(attr) = attr else { return };
-        // Neither bytes nor a mode give it extended attributes.
-        opened.entry.attr = Attr { plain: opened.entry.attr.plain, ..attr };
+        opened.entry.attr = attr;
         opened.filled = is_whole;
         if is_whole && contents.closes {
             opens.forget(create.open);

@@ -20,8 +20,8 @@ use std::path::Path;
 use std::{fs, io};
 
 use mfs::sync::Mutex;
-use mfs::types::op::Outcome;
-use mfs::types::{FileId, Leases, RequestId, Sequence, SessionId, Slot, Verifier};
+use mfs::types::op::{Entry, Opened, Outcome};
+use mfs::types::{FileId, Leases, RequestId, Sequence, SessionId, Slot, Verifier, Xattrs};
 use mfs::wire::{Failure, Origin, Reply, ServerMessage};
 use mfs_proto::v1;
 use prost::Message;
@@ -318,7 +318,16 @@ fn made_by(answer: &Answer) -> Option<FileId> {
 
 fn encode(answer: &Answer) -> Vec<u8> {
     let (id, verifier, leases) = (RequestId::FIRST, Verifier(0), Leases::empty());
-    let reply = Reply { id, verifier, leases, changed: Vec::new(), result: answer.clone() };
+    let mut result = answer.clone();
+    if let Ok(
+        Outcome::Attr(attr)
+        | Outcome::Entry(Entry { attr, .. })
+        | Outcome::Opened(Opened { entry: Entry { attr, .. }, .. }),
+    ) = &mut result
+    {
+        attr.xattrs = Xattrs::Unknown; // a record has no room for them
+    }
+    let reply = Reply { id, verifier, leases, changed: Vec::new(), result };
     v1::Reply::from(ServerMessage::Reply(reply)).encode_to_vec()
 }
 

@@ -241,6 +241,14 @@ fn answers_come_back_as_they_were() {
     assert_eq!(decode(b"nonsense"), None);
 }
 
+#[test]
+fn extended_attributes_take_no_room_in_a_record() {
+    let mut root: Entry = FakeTree::default().root().unwrap();
+    let without = encode(&Ok(Outcome::Entry(root.clone())));
+    root.attr.xattrs = Xattrs::summarise(b"security.selinux\0", |_| Some("label".into()));
+    assert_eq!(encode(&Ok(Outcome::Entry(root))), without);
+}
+
 /// What a client does with its slots: each is used for one request after the other.
 #[derive(Debug, Clone, Copy)]
 enum Step {
