@@ -116,16 +116,12 @@ impl Port {
     }
 
     /// Answers that a file or directory is open without its home, and then sees to what may be wanted next.
-    fn answer_open<T>(
-        &self,
-        name: &'static str,
-        (asker, ino): (Asker, InodeNo),
-        reply: impl Reply<T>,
-        opened: T,
-    ) {
+    fn answer_open<T>(&self, name: &'static str, fh: Fh, reply: impl Reply<T>, opened: T) {
+        let prefetch = self.fs.prefetch(fh);
         Self::answer_known(name, reply, Ok(opened));
-        let _runtime = self.runtime.enter();
-        eager::at_once(|| self.fs.prefetch(asker, ino));
+        if let Some(prefetch) = prefetch {
+            self.begin(prefetch);
+        }
     }
 
     /// Tells what a file is like, at once if that is known. Only who is about to read through an open names it
@@ -178,12 +174,7 @@ impl Port {
             );
         }
         if let Some(fh) = self.fs.known_directory(asker, ino) {
-            return self.answer_open(
-                "opendir",
-                (asker, ino),
-                reply,
-                self.fs.opened_directory(ino, fh),
-            );
+            return self.answer_open("opendir", fh, reply, self.fs.opened_directory(ino, fh));
         }
         self.answer("opendir", reply, move |fs| async move {
             let fh = fs.unless_missed(asker, ino, fs.opendir(&Request::of(asker), ino).await)?;
@@ -368,15 +359,15 @@ impl Port {
         reply: impl Reply<Opened>,
     ) {
         if let Some(opened) = self.known_open(asker, ino, access, flags) {
-            return self.answer_open("open", (asker, ino), reply, opened);
+            return self.answer_open("open", opened.fh, reply, opened);
         }
         let work = move |fs: Arc<MountedFs>| async move {
             let request = Request::of(asker);
             let open = fs.when_settled(|| fs.open(&request, ino, access, flags));
             let opened = fs.unless_missed(asker, ino, open.await);
-            if opened.is_ok() {
+            if let Ok(opened) = &opened {
                 fs.has_opened(asker);
-                fs.prefetch(asker, ino);
+                fs.prefetch(opened.fh).into_iter().for_each(eager::spawn);
             }
             opened
         };

@@ -16,12 +16,12 @@ use mfs::types::{Access, Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeI
 use super::ahead::Missed;
 use super::backing::Backing;
 use super::handle_map::{Leaving, OpenFile};
-use super::here::plain_caller;
 use super::inode_map::Subject;
 use super::io::{Opened, is_due};
 use super::known::Believed;
 use super::local::Local;
 use super::process::Asker;
+use super::rights::{is_allowed, plain_caller};
 use super::{MountedFs, Place};
 
 // === impl MountedFs ===
@@ -77,8 +77,11 @@ impl MountedFs {
         if access != Access::Read || !local.serves(&file) {
             return None;
         }
-        // Who may open it only by its groups or privileges, which would have to be looked up, takes the usual way.
-        let (caller, open) = (plain_caller(asker), local.new_open());
+        // Groups and privileges are looked up where they are known to be needed. Who is refused without them takes the usual way.
+        let known = self.cache.node(node).attr_if_held(since_boot(), home);
+        let is_plain = known.is_none_or(|attr| is_allowed(&attr, asker, false));
+        let caller = if is_plain { plain_caller(asker) } else { asker.caller() };
+        let open = local.new_open();
         local.open_at_once(
             &caller,
             &op::Open { file: file.clone(), open, access, flags, proof: None },

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mfs::client::Returns;
 use mfs::clock::since_boot;
 use mfs::types::op;
-use mfs::types::{Access, Attr, Caller, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags};
+use mfs::types::{Access, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags};
 use tokio::task::JoinSet;
 
 use super::backing::Backing;
@@ -23,7 +23,8 @@ use super::io::{Keeps, Opened};
 use super::known::{Ask, counted};
 use super::pages::Key;
 use super::process::Asker;
-use super::{MountedFs, Place};
+use super::rights::{is_allowed, is_entitled, plain_caller};
+use super::{MountedFs, Place, Request};
 
 /// Of how many opens a home is told at a time.
 const AT_A_TIME: usize = 64;
@@ -51,14 +52,21 @@ impl MountedFs {
         let cache = self.cache.node(node);
         let look = |cache: &NodeCache, now| cache.openable(now, asker.uid, home, runs);
         let (attr, proven) = counted(Ask::Open, &cache, look)?;
-        if attr.kind != FileKind::Regular || !is_allowed(&attr, asker, runs) {
+        if attr.kind != FileKind::Regular {
             return None;
         }
         // What is read at home after all is read as it was opened first.
         if !proven.flags.contains(flags & OpenFlags::NOATIME) {
             return None;
         }
-        let here = OpenedHere::new(file, asker, Some(attr)).with_proof(plain_caller(asker), proven);
+        let caller = if is_allowed(&attr, asker, runs) {
+            plain_caller(asker)
+        } else {
+            // An export may squash whom its node trusts: so he must have been let open the file as it is now.
+            let caller = (proven.ctime == attr.ctime).then(|| asker.caller())?;
+            is_entitled(&attr, &caller, runs, cache.trusts(0)).then_some(caller)?
+        };
+        let here = OpenedHere::new(file, asker, Some(attr)).with_proof(caller, proven);
         let (fh, keeps) = self.open_here((node, home), ino, here)?;
         // What is asked back from now on concerns this open, too; what was before, it came too late for.
         let is_old = keeps == Keeps::Reads && !self.reads_unasked((node, home));
@@ -69,14 +77,14 @@ impl MountedFs {
     }
 
     /// Whether the home is to close a file again that it opens to be read: what follows needs it no more.
-    pub(super) fn opens_briefly(&self, asker: Asker, place: &Place, flags: OpenFlags) -> bool {
-        let runs = flags.contains(OpenFlags::EXECUTE);
+    pub(super) fn opens_briefly(&self, request: &Request, place: &Place, flags: OpenFlags) -> bool {
+        let (runs, cache) = (flags.contains(OpenFlags::EXECUTE), self.cache.node(place.node));
         OpenFlags::HARMLESS.contains(flags - OpenFlags::EXECUTE)
             && self.handles.has_room(place.node, place.home)
-            && self
-                .cache
-                .node(place.node)
-                .opens_briefly(since_boot(), place.home, |attr| is_allowed(attr, asker, runs))
+            && cache.opens_briefly(since_boot(), place.home, |attr| {
+                is_allowed(attr, request.asker, runs)
+                    || is_entitled(attr, &request.caller, runs, cache.trusts(0))
+            })
     }
 
     /// Opens a file here, for reading, that another is just opening at its home. Else its home is to be asked, for which
@@ -283,17 +291,4 @@ async fn bring(handle: &Handle) {
     if let Err(error) = open.bring_home(nobody).await {
         tracing::debug!(%error, node = %open.node.short(), "an open is not known at its home");
     }
-}
-
-/// Whether the asker may read a file, or run it, for what its mode says alone: without its groups, which would have
-/// to be looked up, and without privileges. What else is in the way the kernel has found out before it asks.
-pub(super) fn is_allowed(attr: &Attr, asker: Asker, runs: bool) -> bool {
-    let (all, own) = if runs { (0o111, 0o100) } else { (0o444, 0o400) };
-    attr.mode & all == all || (asker.uid == attr.uid && attr.mode & own != 0)
-}
-
-/// The opener of a file that [`is_allowed`] for it. The file is there, so its umask does not matter: it is the usual one,
-/// which a thread that serves files has already.
-pub(super) fn plain_caller(asker: Asker) -> Caller {
-    Caller { pid: asker.tid, umask: 0o022, ..Caller::user(asker.uid, asker.gid, &[]) }
 }

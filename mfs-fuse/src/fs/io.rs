@@ -104,7 +104,7 @@ impl MountedFs {
             };
             let cache = self.cache.node(place.node);
             let stamp = cache.stamp();
-            let brief = self.opens_briefly(request.asker, &place, flags);
+            let brief = self.opens_briefly(request, &place, flags);
             if brief {
                 cache.note_miss(since_boot(), place.home);
             }

@@ -17,10 +17,10 @@ use super::attributes::unlabelled;
 use super::backing::Backing;
 use super::cache::{NamedAt, NodeCache, Permission, Reached};
 use super::handle_map::{Fh, OpenedHere};
-use super::here::is_allowed;
 use super::inode_map::Subject;
 use super::listing::Page;
 use super::process::Asker;
+use super::rights::is_allowed;
 use super::selection::STATS_XATTR;
 
 /// How long the kernel may believe a node's name at the top. Nodes come and go seldom; who uses one that has left the

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mfs::client::Answered;
 use mfs::clock::since_boot;
+use mfs::eager;
 use mfs::types::op::{self, DirEntry};
 use mfs::types::{Access, Errno, FileId, FileKind, InodeNo, OpenFlags};
 use mfs::wire::features;
@@ -103,7 +104,7 @@ impl MountedFs {
                 }
                 self.end_keeping(ino, keeping, Some(&listed));
                 drop(flight);
-                self.prefetch(asker, ino);
+                self.prefetch(fh).into_iter().for_each(eager::spawn);
             }
         }
         Ok(page)

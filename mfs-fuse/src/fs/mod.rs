@@ -55,6 +55,7 @@ pub mod remote;
 mod removed;
 mod renamed;
 pub mod restored;
+mod rights;
 mod root;
 pub mod selection;
 mod server_locks;

@@ -121,7 +121,7 @@ impl OpenedHere {
         let plain = OpenFlags::empty();
         let flags = if self.is_directory() { plain } else { plain | OpenFlags::LEASED };
         let (flags, proof) = match &self.proven {
-            Some(Proven { flags: first, proof }) => (flags | *first, Some(proof.clone())),
+            Some(Proven { flags: first, proof, .. }) => (flags | *first, Some(proof.clone())),
             None => (flags, None),
         };
         op::Open { file: self.file.clone(), open, access: Access::Read, flags, proof }

@@ -2,7 +2,7 @@
 //! opened, and the small directories in one that he has listed. Many are asked for together, by the messages that he would have
 //! caused one after the other; what comes is remembered as if he had.
 //!
-//! Only what he may read for what its mode says, and no file whose time of access would tell that it was read. Of the own node
+//! Only what he is known to be allowed to read (`rights`), and no file whose time of access would tell that it was read. Of the own node
 //! (dfsa=1) directories alone: no file of it is ever missed.
 
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use mfs::types::{Access, Attr, FileId, FileKind, InodeNo, NodeId, OpenFlags};
 use mfs::wire::features;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::MountedFs;
-use super::backing::{Backing, Origin};
+use super::backing::Backing;
 use super::cache::{Collecting, Cursor, NodeCache, Reached};
-use super::here::{is_allowed, plain_caller};
+use super::handle_map::Fh;
 use super::io::is_due;
 use super::listing::{SMALL_DIRECTORY, whole};
 use super::process::Asker;
+use super::rights::{is_allowed, is_entitled};
+use super::{MountedFs, Request};
 
 /// Most that are under way: what a program waits for comes behind them.
 const MOST: usize = 32;
@@ -55,21 +56,26 @@ impl Default for Prefetches {
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// Somebody has opened a file to read it, or a directory: begins to fetch what he is likely to want next, if anything. Within
-    /// the runtime.
-    pub fn prefetch(self: &Arc<Self>, asker: Asker, ino: InodeNo) {
-        let Some((node, home)) = self.home_of(ino) else { return };
-        if self.cache.node(node).is_unused(home) {
-            // He is not waited for, and may be gone before it is there.
-            let (fs, asker) = (Arc::clone(self), Asker { tid: 0, ..asker });
-            // All of a batch go out together.
-            eager::spawn(
-                async move { eager::at_once(|| fs.begin_batch(asker, ino, (node, home))) },
-            );
-        }
+    /// Somebody has opened a file to read it, or a directory: what fetches that which he is likely to want next, if anything. To be
+    /// called before he is answered, while his groups can be read.
+    pub fn prefetch(self: &Arc<Self>, fh: Fh) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let handle = self.handles.find(fh)?;
+        let open =
+            handle.as_open().filter(|open| self.cache.node(open.node).is_unused(open.home))?;
+        let (fs, caller) = (Arc::clone(self), open.caller().clone());
+        // He is not waited for, and may be gone before it is there.
+        let reader = Request { asker: Asker { uid: caller.uid, gid: caller.gid, tid: 0 }, caller };
+        let (ino, key) = (open.ino, (open.node, open.home));
+        // All of a batch go out together.
+        Some(async move { eager::at_once(|| fs.begin_batch(&reader, ino, key)) })
     }
 
-    fn begin_batch(self: &Arc<Self>, asker: Asker, ino: InodeNo, (node, home): (NodeId, InodeNo)) {
+    fn begin_batch(
+        self: &Arc<Self>,
+        reader: &Request,
+        ino: InodeNo,
+        (node, home): (NodeId, InodeNo),
+    ) {
         let (cache, now) = (self.cache.node(node), since_boot());
         let Some(used) = cache.attr_if_held(now, home) else { return };
         let directory = match used.kind {
@@ -78,12 +84,14 @@ impl MountedFs {
             _ if cache.reading(now, home).is_none() => None,
             _ => cache.believed(now, home).first().map(|at| at.parent),
         };
-        let Some(listed) = directory.and_then(|ino| self.remembered(asker, ino)) else { return };
-        let wanted = self.choose(asker, &cache, &listed, &used);
+        let Some(listed) = directory.and_then(|ino| self.remembered(reader.asker, ino)) else {
+            return;
+        };
+        let wanted = self.choose(reader, &cache, &listed, &used);
         cache.note_prefetched(&wanted.iter().map(|wanted| wanted.attr.ino).collect::<Vec<_>>());
         for wanted in wanted {
-            let (fs, backing) = (Arc::clone(self), listed.backing.clone());
-            eager::spawn(async move { fs.fetch_wanted(asker, (node, &backing), wanted).await });
+            let (fs, reader, backing) = (Arc::clone(self), reader.clone(), listed.backing.clone());
+            eager::spawn(async move { fs.fetch_wanted(&reader, (node, &backing), wanted).await });
         }
     }
 
@@ -96,7 +104,13 @@ impl MountedFs {
     }
 
     /// As many of the entries as the use of a file there, or of the directory, has earned; of the same kind.
-    fn choose(&self, asker: Asker, cache: &NodeCache, listed: &Listed, used: &Attr) -> Vec<Wanted> {
+    fn choose(
+        &self,
+        reader: &Request,
+        cache: &NodeCache,
+        listed: &Listed,
+        used: &Attr,
+    ) -> Vec<Wanted> {
         let (now, entries) = (since_boot(), &listed.entries);
         let (most, mut wanted) = (cache.note_use(now, used.ino), Vec::new());
         let is_of_files = used.kind != FileKind::Directory;
@@ -114,7 +128,7 @@ impl MountedFs {
             if entry.kind == used.kind
                 && let Some((file, home)) = cache.file_of(listed.home, &entry.name)
                 && let Some(attr) = cache.attr_if_held(now, home)
-                && self.is_worth_fetching(asker, listed.node, (&file, &attr))
+                && self.is_worth_fetching(reader, listed.node, (&file, &attr))
             {
                 wanted.push(Wanted { file, attr, _room: room });
             }
@@ -127,18 +141,21 @@ impl MountedFs {
 
     fn is_worth_fetching(
         &self,
-        asker: Asker,
+        Request { asker, caller }: &Request,
         node: NodeId,
         (file, attr): (&FileId, &Attr),
     ) -> bool {
         let (cache, now, home) = (self.cache.node(node), since_boot(), attr.ino);
-        if !is_allowed(attr, asker, false) {
+        let may = |runs| {
+            is_allowed(attr, *asker, runs) || is_entitled(attr, caller, runs, cache.trusts(0))
+        };
+        if !may(false) {
             return false;
         }
         if attr.kind == FileKind::Directory {
             return cache.has(features::LISTS)
                 && attr.size <= SMALL_DIRECTORY
-                && is_allowed(attr, asker, true)
+                && may(true)
                 && cache.listing(now, asker.uid, Reached { home, file }).is_none();
         }
         cache.opens_briefly(now, home, |attr| !is_due(attr)) && cache.reading(now, home).is_none()
@@ -147,15 +164,14 @@ impl MountedFs {
     /// Without effect if it fails: then who wants it asks for it.
     async fn fetch_wanted(
         &self,
-        asker: Asker,
+        reader: &Request,
         (node, backing): (NodeId, &Backing),
         wanted: Wanted,
     ) {
-        let (cache, home, caller) = (self.cache.node(node), wanted.attr.ino, plain_caller(asker));
+        let (cache, home) = (self.cache.node(node), wanted.attr.ino);
         let Ok(_flight) = self.flights.try_begin((node, home)) else { return };
-        let Ok(_) = self.settle_later(asker, (node, home)).await else { return };
-        let (origin, stamp, file) =
-            (Origin::of(asker, &caller), cache.stamp(), wanted.file.clone());
+        let Ok(_) = self.settle_later(reader.asker, (node, home)).await else { return };
+        let (origin, stamp, file) = (reader.origin(), cache.stamp(), wanted.file.clone());
         if wanted.attr.kind == FileKind::Directory {
             let answer = backing.call_leased(&origin, whole(file)).await;
             let Ok(listing) = &answer.result else { return };

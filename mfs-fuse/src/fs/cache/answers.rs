@@ -53,7 +53,11 @@ impl NodeCache {
             memory.begin_contents(attr.ino, attr.size);
             memory.add_contents(attr.ino, 0, data, room);
             if let Some(proof) = proof {
-                memory.add_proof(attr.ino, uid, Proven { flags, proof: proof.clone() });
+                memory.add_proof(
+                    attr.ino,
+                    uid,
+                    Proven { flags, proof: proof.clone(), ctime: attr.ctime },
+                );
             }
         });
     }

@@ -30,7 +30,7 @@ mod spare;
 mod squashed;
 mod sweep;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod walk;
 
 use std::collections::HashMap;

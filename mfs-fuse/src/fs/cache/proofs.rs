@@ -1,7 +1,7 @@
 //! `Proofs`: what shows a file's home that users were let open it for reading, or run it, while they may do so
 //! again without asking.
 
-use mfs::types::{OpenFlags, OpenProof};
+use mfs::types::{OpenFlags, OpenProof, Timestamp};
 
 /// How many are kept of one file.
 const MOST: usize = 16;
@@ -16,6 +16,8 @@ pub struct Proven {
     pub flags: OpenFlags,
     /// What the home answered with.
     pub proof: OpenProof,
+    /// When the file had been changed last.
+    pub ctime: Timestamp,
 }
 
 /// The users of one file.
@@ -53,7 +55,10 @@ impl Proofs {
     pub(super) fn add(&mut self, uid: u32, proven: Proven) {
         let waits = |proven: &Proven| !proven.flags.contains(OpenFlags::NONBLOCK);
         let runs = proven.runs();
-        if self.of(uid, runs).is_some_and(|known| waits(known) && !waits(&proven)) {
+        if self
+            .of(uid, runs)
+            .is_some_and(|known| known.ctime == proven.ctime && waits(known) && !waits(&proven))
+        {
             return;
         }
         self.by_user.retain(|(other, known)| *other != uid || known.runs() != runs);
@@ -72,7 +77,7 @@ mod tests {
 
     fn proven(flags: OpenFlags) -> Proven {
         let proof = OpenProof::from_bytes(Bytes::from_static(b"proof")).unwrap();
-        Proven { flags, proof }
+        Proven { flags, proof, ctime: Timestamp::default() }
     }
 
     #[test]

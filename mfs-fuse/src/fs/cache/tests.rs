@@ -43,7 +43,7 @@ fn xattr(text: &str) -> XattrName {
     XattrName::parse(text.as_bytes().to_vec()).expect("a name")
 }
 
-fn entry(number: u64, size: u64) -> Entry {
+pub(in crate::fs) fn entry(number: u64, size: u64) -> Entry {
     let file = FileId::from_bytes(Bytes::from(format!("file {number}"))).expect("an id");
     let time = Timestamp::default();
     let attr = Attr {
