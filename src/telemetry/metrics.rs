@@ -237,6 +237,9 @@ metrics! {
     /// Those of them that a program has wanted then.
     MOUNT_PREFETCHES_USED: Counter = "mfs_mount_prefetches_used_total",
         Counter, Count, Experimental, Mount;
+    /// Times that the answer to a recall has waited 20 ms or more in vain for the kernel to take note of a changed name.
+    MOUNT_RECALLS_STALLED: Counter = "mfs_mount_recalls_stalled_total",
+        Counter, Count, Experimental, Mount;
     /// Operations executed on this node's own files directly (dfsa=1), by operation.
     MOUNT_DIRECT_OPERATIONS: PerOperation = "mfs_mount_direct_operations_total",
         Counter, Count, Stable, Mount, "operation" in Operation::NAMES;

@@ -44,7 +44,9 @@ impl MountedFs {
         };
         let own = self.change_name(&place, &name);
         let stamp = self.cache.node(place.node).stamp();
+        let locked = self.cache.pages.locked.hold(parent);
         let (answer, open) = make_or_find(&place.backing, &origin, call).await;
+        drop(locked);
         let answer = answer.map(|opened| opened.entry);
         self.may_write_behind(place.node, stamp, &answer.clone().map(|entry| entry.attr));
         own.end_made(since_boot(), place.home, &name, &answer);

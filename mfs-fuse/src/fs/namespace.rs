@@ -129,7 +129,9 @@ impl MountedFs {
             Some(file) => Changing::begin_link(self.cache.node(place.node), place.reached(), file),
             None => self.change_name(&place, &name),
         };
+        let locked = self.cache.pages.locked.hold(parent);
         let answer = place.backing.call_leased(&request.origin(), make).await;
+        drop(locked);
         change.end_made(since_boot(), place.home, &name, &answer);
         let entry = answer.result.map_err(|errno| self.gone(&place, errno))?;
         self.touch_root(request, &place);
@@ -148,7 +150,7 @@ impl MountedFs {
         self: &Arc<Self>,
         request: &Request,
         place: &Place,
-        name: &FileName,
+        (parent, name): (InodeNo, &FileName),
         remove: impl FnOnce(&Changing) -> C,
     ) -> Result<(), Errno> {
         let cache = self.cache.node(place.node);
@@ -158,7 +160,9 @@ impl MountedFs {
         }
         let change = self.change_name(place, name);
         let remove = remove(&change);
+        let locked = self.cache.pages.locked.hold(parent);
         let answer = place.backing.call_leased(&request.origin(), remove).await;
+        drop(locked);
         change.end_removed(since_boot(), place.home, name, &answer);
         answer.result.map_err(|errno| self.gone(place, errno))?;
         if let Some((_, file)) = removed {
@@ -281,7 +285,7 @@ impl MountedFs {
             let returns = change.victim().is_some_and(|home| self.forgo_handle((place.node, home)));
             op::Unlink { parent: directory, name: removed, known: change.known(), returns }
         };
-        self.remove(request, &place, &name, unlink).await?;
+        self.remove(request, &place, (parent, &name), unlink).await?;
         self.has_removed_in(parent);
         let (cache, now, uid) = (self.cache.node(place.node), since_boot(), request.asker.uid);
         if cache.defers(now, uid) && !cache.removes_later(now, uid, place.reached()) {
@@ -305,7 +309,7 @@ impl MountedFs {
             name: removed,
             known: change.known(),
         };
-        self.remove(request, &place, &name, remove).await?;
+        self.remove(request, &place, (parent, &name), remove).await?;
         self.has_removed_in(parent);
         Ok(())
     }
@@ -340,9 +344,12 @@ impl MountedFs {
             flags,
             known: change.known(),
         };
+        let parents = [kernels.0.0, kernels.1.0];
+        let locked = parents.map(|parent| self.cache.pages.locked.hold(parent));
         let answer = source.backing.call_leased(&request.origin(), rename).await;
+        drop(locked);
         change.end_renamed(since_boot(), from, to, flags, &answer);
-        self.has_renamed(request.asker, [kernels.0.0, kernels.1.0]).await;
+        self.has_renamed(request.asker, parents).await;
         answer.result.map_err(|errno| match self.gone(&source, errno) {
             Errno::Stale => Errno::Stale,
             _ => self.gone(&target, errno),

@@ -2,7 +2,7 @@
 //!
 //! The kernel locks a directory for it (fs/fuse/dir.c, `fuse_reverse_inval_entry`), so it waits for whoever changes that
 //! through the mount, who may wait for the same home. A thread that sleeps there is left behind, and another goes on with
-//! the other directories. One that only lacks a processor is waited for.
+//! the other directories: at once where that wait is known (`locked`). One that only lacks a processor is waited for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 
 use mfs::clock;
 use mfs::sync::Mutex;
+use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
 use mfs::types::InodeNo;
 
 use super::apart;
+use super::locked::Locked;
 
 /// After so long it is looked whether a thread sleeps. What is found meanwhile by the names that it is busy with the mount
 /// makes sure of (`fs::found`).
@@ -27,6 +29,9 @@ type Expire<T> = Arc<dyn Fn(&T) + Send + Sync>;
 /// What is left to be done.
 pub(super) struct Expiry<T> {
     directories: BTreeMap<InodeNo, Vec<T>>,
+    /// The one that was begun last.
+    current: InodeNo,
+    locked: Locked,
     expire: Expire<T>,
     then: Box<dyn FnOnce() + Send>,
     until: Instant,
@@ -39,6 +44,7 @@ impl<T: Send + 'static> Expiry<T> {
     /// directories. Blocks.
     pub(super) fn run(
         names: impl IntoIterator<Item = (InodeNo, T)>,
+        locked: Locked,
         expire: impl Fn(&T) + Send + Sync + 'static,
         then: impl FnOnce() + Send + 'static,
     ) {
@@ -46,23 +52,31 @@ impl<T: Send + 'static> Expiry<T> {
         for (directory, name) in names {
             directories.entry(directory).or_default().push(name);
         }
-        let until = clock::now() + LONGEST;
-        Self { directories, expire: Arc::new(expire), then: Box::new(then), until }.go_on();
+        let (expire, then, until) = (Arc::new(expire), Box::new(then), clock::now() + LONGEST);
+        Self { directories, current: InodeNo::ROOT, locked, expire, then, until }.go_on();
     }
 
-    fn go_on(self) {
+    /// Takes out the next directory.
+    fn begin(&mut self) -> Option<(InodeNo, Vec<T>)> {
+        self.directories.pop_first().inspect(|(directory, _)| self.current = *directory)
+    }
+
+    fn go_on(mut self) {
         let (expire, until) = (Arc::clone(&self.expire), self.until);
         if clock::now() >= until {
             (self.then)();
             return self.directories.values().flatten().for_each(&*expire);
         }
-        let left = Arc::new(Mutex::new(Some(self)));
+        let (locked, first) = (self.locked.clone(), self.begin());
+        let (left, room) = (Arc::new(Mutex::new(Some(self))), locked.room());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let thread = rustix::thread::gettid().as_raw_nonzero().get();
-            runtime.spawn(Self::relieve(thread, Arc::clone(&left), until));
+            let locked = room.is_some().then(|| locked.clone());
+            runtime.spawn(Self::relieve(thread, Arc::clone(&left), locked, until));
         }
-        let next = || left.lock().as_mut()?.directories.pop_first();
-        while let Some((_, names)) = next() {
+        let others = std::iter::from_fn(|| left.lock().as_mut()?.begin());
+        for (directory, names) in first.into_iter().chain(others) {
+            locked.wants(directory);
             names.iter().for_each(&*expire);
         }
         let done = left.lock().take();
@@ -71,11 +85,23 @@ impl<T: Send + 'static> Expiry<T> {
         }
     }
 
-    /// Gives what is left to another thread if this one falls asleep, or the time is over.
-    async fn relieve(thread: i32, left: Arc<Mutex<Option<Self>>>, until: Instant) {
-        loop {
-            tokio::time::sleep(BUSY).await;
-            if left.lock().is_none() || clock::now() >= until || !is_runnable(thread) {
+    /// Gives what is left to another thread if this one comes to a directory that is `locked`, falls asleep, or the time is over.
+    async fn relieve(
+        thread: i32,
+        left: Arc<Mutex<Option<Self>>>,
+        locked: Option<Locked>,
+        until: Instant,
+    ) {
+        let current = || Some(left.lock().as_ref()?.current);
+        let is_locked = || async {
+            match &locked {
+                Some(locked) => locked.wait_for(current).await,
+                None => std::future::pending().await,
+            }
+        };
+        while tokio::time::timeout(BUSY, is_locked()).await.is_err() && current().is_some() {
+            if clock::now() >= until || !is_runnable(thread) {
+                MOUNT_RECALLS_STALLED.add_one();
                 break;
             }
         }
@@ -114,7 +140,7 @@ mod tests {
         };
         let names = [(InodeNo::FIRST, "first"), (InodeNo::FIRST.next(), "second")];
         let then = move || returned.send("returned").expect("it is awaited");
-        apart(move || Expiry::run(names, expire, then));
+        apart(move || Expiry::run(names, Locked::default(), expire, then));
         order
     }
 

@@ -17,6 +17,7 @@
 mod base;
 mod expiry;
 mod file;
+mod locked;
 mod telling;
 mod unused;
 
@@ -36,6 +37,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 pub use self::base::Stored;
 use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
+use self::locked::Locked;
 pub use self::unused::Unused;
 
 /// How many READs of one node's files wait for a lease at a time; those of files that are leased need not
@@ -94,6 +96,8 @@ pub struct Pages {
     turns: Mutex<HashMap<NodeId, Arc<Semaphore>>>,
     /// The nodes that were not told yet that all is written back which was stored before they greeted anew.
     unsettled: Mutex<HashSet<NodeId>>,
+    /// Where the kernel cannot be told of names just now.
+    pub locked: Locked,
 }
 
 /// An open through which a file is read to be kept.

@@ -102,11 +102,12 @@ impl Pages {
         let pages = Arc::clone(self);
         apart(move || {
             pages.insist(numbers);
+            let locked = pages.locked.clone();
             let expire = move |(file, at): &(InodeNo, NamedAt)| {
                 pages.expire(&[at.known()]);
                 expired(*file, at);
             };
-            Expiry::run(names.into_iter().map(|name| (name.1.parent, name)), expire, then);
+            Expiry::run(names.into_iter().map(|name| (name.1.parent, name)), locked, expire, then);
         });
     }
 
