@@ -171,7 +171,14 @@ impl MountedFs {
         if self.nodes.local(node).is_some() || !is_new {
             return (attr, Believed::NOTHING);
         }
-        self.trust(at, (node, &self.cache.node(node)), home, attr)
+        let cache = self.cache.node(node);
+        // Beside others its name could only be followed (`cache::followed`), and who removes it, as one that is a lock, would wait.
+        let is_remembered =
+            || self.home_of(at.0).is_some_and(|(_, parent)| cache.file_of(parent, at.1).is_some());
+        if attr.kind == FileKind::Directory && !is_remembered() {
+            return (attr, Believed::NOTHING);
+        }
+        self.trust(at, (node, &cache), home, attr)
     }
 
     /// A name in a directory of a node.
