@@ -21,6 +21,9 @@ use super::selection::{STATS_XATTR, SelectRequest};
 /// The synthetic directory of the top that is not a node's.
 const MAGIC: &str = "magic";
 
+/// A group without members: its number is -1 in 16 bits, and must not be used (Debian Policy 9.2.2; systemd, "Users, Groups, UIDs and GIDs").
+const EMPTY_GROUP: u32 = 65_535;
+
 // === impl MountedFs ===
 
 impl MountedFs {
@@ -87,6 +90,9 @@ impl MountedFs {
         match subject {
             Subject::Top => {
                 let members = self.nodes.view().map_or(0, |view| view.members().len());
+                // The kernel may not remember that the root of a mount has no access control list (fs/fuse/inode.c, ACL_DONT_CACHE), and
+                // would ask with each path of a user. It looks for none where the group may do nothing (fs/namei.c, `acl_permission_check`).
+                (attr.mode, attr.gid) = (0o705, EMPTY_GROUP);
                 attr.nlink += u32::try_from(members).unwrap_or(u32::MAX - 2);
             }
             // Everybody may make files through it; the node's own directory decides.
