@@ -262,18 +262,14 @@ impl MountedFs {
     }
 
     /// Has mfsd asked for the attributes of a directory of this node, if that is due; nobody waits for it. Its names have outlasted
-    /// its lease, so none is missed that would have it listed.
+    /// its lease, so none is missed that would have it listed. Or for those of any file, to begin a session (`cache::idle`).
     pub(super) fn lease_again(&self, request: &Request, subject: &Subject) {
         let Some((node, file, home)) = self.at_home(subject) else { return };
-        let Some(server) = self.nodes.local(node).and_then(|local| local.server().cloned()) else {
-            return;
-        };
-        let cache = self.cache.node(node);
-        if !cache.has_names_of(home)
-            || cache.missed(since_boot(), home, Missed::take_looks).is_none()
-        {
-            return;
-        }
+        let Some(local) = self.nodes.local(node) else { return };
+        let (cache, now) = (self.cache.node(node), since_boot());
+        let is_due = cache.asks_for_session(now)
+            || (cache.has_names_of(home) && cache.missed(now, home, Missed::take_looks).is_some());
+        let Some(server) = local.server().filter(|_| is_due).cloned() else { return };
         let (nobody, caller) = (Asker { tid: 0, ..request.asker }, request.caller.clone());
         tokio::spawn(async move {
             let (stamp, origin) = (cache.stamp(), Origin::of(nobody, &caller));

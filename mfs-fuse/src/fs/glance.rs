@@ -166,6 +166,10 @@ impl MountedFs {
         let get = Operation::GetAttr(op::GetAttr { file, open });
         if let Subject::File { home, .. } = subject {
             let (now, cache) = (since_boot(), self.cache.node(node));
+            // The usual way begins one then.
+            if cache.misses_session(now) {
+                return None;
+            }
             // What is remembered is looked at for its time of access alone, which no listing would spare.
             if cache.attr_if_held(now, home).is_none()
                 && let Some(at) = cache.believed(now, home).first()

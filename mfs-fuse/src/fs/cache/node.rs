@@ -16,6 +16,7 @@ use mfs::wire::{MAX_OPENED, features};
 use super::deferred::KeptNames;
 use super::directory::Name;
 use super::followed::{Followed, MOMENT};
+use super::idle::Unleased;
 use super::lent::{Lent, Numbers};
 use super::memory::Memory;
 use super::names::{NamedAt, Names};
@@ -79,6 +80,7 @@ pub(super) struct Inner {
     pub(super) wary_until: Duration,
     /// How often names were looked up in vain here, by directory.
     pub(super) missed: HashMap<InodeNo, Missed>,
+    pub(super) unleased: Unleased,
     pub(super) walk: Walk,
     pub(super) sweep: Sweep,
     /// The files whose leases may be of no more use.
