@@ -241,6 +241,7 @@ impl fuser::Filesystem for Port {
         let (asker, fh) = (asker(r), fh(handle));
         // Only what a read(2) asks for names its owner (fs/fuse/file.c); the rest fills pages.
         let pages = owner.is_none();
+        self.fs.note_wanted(fh, (offset, size));
         if let Some(data) = self.fs.known_read(fh, (offset, size), pages) {
             return Self::answer_known("read", reply, Ok(data));
         }

@@ -41,6 +41,8 @@ bitflags! {
         /// A small file that is opened to be read is closed again when all of it goes with the answer, under a lease
         /// by which the client may open it by itself.
         const BRIEF = 1 << 10;
+        /// It is likely to be read to its end: a file of up to [`MAX_WHOLE`](crate::wire::MAX_WHOLE) bytes counts as a small one.
+        const WHOLE = 1 << 11;
     }
 }
 

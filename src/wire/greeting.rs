@@ -148,6 +148,8 @@ pub mod features {
     pub const SYNCS: u64 = 1 << 16;
     /// The server offers [`DEFERS`] to nobody: no file loses a name before the leases on its attributes are returned.
     pub const UNDEFERRED: u64 = 1 << 17;
+    /// The client opens files with `WHOLE`.
+    pub const WHOLE: u64 = 1 << 18;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -161,7 +163,8 @@ pub mod features {
         | WRITE_BEHIND
         | SETS
         | LISTS
-        | SYNCS;
+        | SYNCS
+        | WHOLE;
 }
 
 // === impl Versions ===

@@ -261,7 +261,7 @@ impl TryFrom<v1::Opened> for Opened {
     type Error = Malformed;
 
     fn try_from(opened: v1::Opened) -> Result<Self, Malformed> {
-        field::length_at_most("opened.data", opened.data.len(), super::MAX_OPENED as usize)?;
+        field::length_at_most("opened.data", opened.data.len(), super::MAX_WHOLE as usize)?;
         Ok(Self {
             entry: opened.entry.ok_or(Malformed::missing("opened.entry"))?.try_into()?,
             proof: field::proof("opened.proof", &opened.proof)?,

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use mfs::client::Returns;
 use mfs::clock::since_boot;
 use mfs::types::op;
-use mfs::types::{Access, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags};
+use mfs::types::{Access, Attr, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags};
 use tokio::task::JoinSet;
 
 use super::backing::Backing;
-use super::cache::{NodeCache, Openings};
+use super::cache::{NodeCache, Openings, may_end_medium};
 use super::flights::Flight;
 use super::growing::Following;
 use super::handle_map::{Fh, Handle, HandleMap, Leaving, OpenFile, OpenedHere, Opener};
@@ -76,15 +76,35 @@ impl MountedFs {
         Some(Ok(Opened { fh, ino, file: None, keeps }))
     }
 
-    /// Whether the home is to close a file again that it opens to be read: what follows needs it no more.
-    pub(super) fn opens_briefly(&self, request: &Request, place: &Place, flags: OpenFlags) -> bool {
-        let (runs, cache) = (flags.contains(OpenFlags::EXECUTE), self.cache.node(place.node));
-        OpenFlags::HARMLESS.contains(flags - OpenFlags::EXECUTE)
-            && self.handles.has_room(place.node, place.home)
-            && cache.opens_briefly(since_boot(), place.home, |attr| {
-                is_allowed(attr, request.asker, runs)
-                    || is_entitled(attr, &request.caller, runs, cache.trusts(0))
-            })
+    /// With which flags more the home is to open a file for reading: it closes it again if what follows needs it no more.
+    pub(super) fn hints(&self, request: &Request, place: &Place, flags: OpenFlags) -> OpenFlags {
+        let (runs, cache, now) =
+            (flags.contains(OpenFlags::EXECUTE), self.cache.node(place.node), since_boot());
+        let opens_here = |attr: &Attr| {
+            OpenFlags::HARMLESS.contains(flags - OpenFlags::EXECUTE)
+                && self.handles.has_room(place.node, place.home)
+                && (is_allowed(attr, request.asker, runs)
+                    || is_entitled(attr, &request.caller, runs, cache.trusts(0)))
+        };
+        match cache.attr_if_held(now, place.home).filter(opens_here) {
+            Some(attr) if cache.opens_briefly(&attr) => {
+                cache.note_miss(now, place.home);
+                OpenFlags::BRIEF
+            }
+            Some(attr) if cache.opens_whole(now, &attr) => OpenFlags::BRIEF | OpenFlags::WHOLE,
+            Some(_) | None => OpenFlags::empty(),
+        }
+    }
+
+    /// The kernel asks for these bytes of an open file.
+    pub fn note_wanted(&self, fh: Fh, (offset, size): (u64, u32)) {
+        let wanted = offset..offset.saturating_add(size.into());
+        if may_end_medium(&wanted)
+            && let Some(handle) = self.handles.find(fh)
+            && let Some(open) = handle.as_open()
+        {
+            self.cache.node(open.node).note_wanted(since_boot(), open.home, wanted);
+        }
     }
 
     /// Opens a file here, for reading, that another is just opening at its home. Else its home is to be asked, for which

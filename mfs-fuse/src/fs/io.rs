@@ -104,11 +104,7 @@ impl MountedFs {
             };
             let cache = self.cache.node(place.node);
             let stamp = cache.stamp();
-            let brief = self.opens_briefly(request, &place, flags);
-            if brief {
-                cache.note_miss(since_boot(), place.home);
-            }
-            let asked = if brief { flags | OpenFlags::BRIEF } else { flags };
+            let asked = flags | self.hints(request, &place, flags);
             let answer =
                 place.backing.call_leased(&origin, op::Open { flags: asked, ..call.clone() }).await;
             cache.note_open(since_boot(), stamp, (request.caller.uid, flags), &answer);
@@ -116,6 +112,11 @@ impl MountedFs {
             if !opened.closed {
                 opened.entry.attr.kind
             } else if let Some(here) = self.open_closed(request.asker, ino, flags).await {
+                if asked.contains(OpenFlags::WHOLE)
+                    && let Some(Handle::Open(open)) = self.handles.find(here.fh).as_deref()
+                {
+                    self.carried(open, request.asker, opened.data.len());
+                }
                 return Ok(here);
             } else {
                 // What allowed it was asked back meanwhile.

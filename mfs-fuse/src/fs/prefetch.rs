@@ -158,7 +158,7 @@ impl MountedFs {
                 && may(true)
                 && cache.listing(now, asker.uid, Reached { home, file }).is_none();
         }
-        cache.opens_briefly(now, home, |attr| !is_due(attr)) && cache.reading(now, home).is_none()
+        cache.opens_briefly(attr) && !is_due(attr) && cache.reading(now, home).is_none()
     }
 
     /// Without effect if it fails: then who wants it asks for it.

@@ -13,7 +13,7 @@ use mfs::types::op::{Listing, Open, Operation, Outcome, Unlink, Write};
 use mfs::types::{
     Access, Attr, Caller, DataVersion, FileId, FileKind, InodeNo, Leases, OpenFlags, OpenId,
 };
-use mfs::wire::{MAX_OPENED, features};
+use mfs::wire::{MAX_OPENED, MAX_WHOLE, features};
 
 use super::coherence::{ChangeHold, GuardHold, ReadingHold};
 use super::dispatch::Dispatch;
@@ -361,6 +361,7 @@ impl<T: Tree> Dispatch<T> {
         &self,
         session: &Session<T>,
         effects: &Effects<'_>,
+        hints: OpenFlags,
         answer: &mut Answer,
     ) {
         let (Some(open), Ok(Outcome::Opened(opened))) = (effects.opens_to_read, answer) else {
@@ -373,7 +374,8 @@ impl<T: Tree> Dispatch<T> {
             return;
         }
         let Some(open) = session.opens.lock().find(open) else { return };
-        let Some(data) = T::contents_of(&open, MAX_OPENED) else { return };
+        let most = if hints.contains(OpenFlags::WHOLE) { MAX_WHOLE } else { MAX_OPENED };
+        let Some(data) = T::contents_of(&open, most) else { return };
         // The reading may have changed the time of access.
         if let Ok(attr) = T::attr_of_open(&open) {
             (opened.data, opened.entry.attr) = (data, attr);

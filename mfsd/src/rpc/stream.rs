@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use mfs::telemetry::metrics as m;
 use mfs::types::op::{Operation, ReadDir};
-use mfs::types::{RequestId, Verifier};
+use mfs::types::{OpenFlags, RequestId, Verifier};
 use mfs::wire::framing::Inbound;
 use mfs::wire::{
-    ClientMessage, MAX_IO, ProtocolCode, Purpose, Refusal, Request, ServerMessage, Undecodable,
-    features,
+    ClientMessage, MAX_IO, MAX_WHOLE, ProtocolCode, Purpose, Refusal, Request, ServerMessage,
+    Undecodable, features,
 };
 use mfs_proto::v1;
 use tokio::sync::Semaphore;
@@ -254,6 +254,7 @@ fn cost(request: &Request) -> usize {
         Operation::Write(write) => {
             write.data.len() + write.more.iter().map(|piece| piece.data.len()).sum::<usize>()
         }
+        Operation::Open(open) if open.flags.contains(OpenFlags::WHOLE) => MAX_WHOLE as usize,
         Operation::ReadDir(list) => list.limit.min(ReadDir::MAX_ENTRIES) as usize * LISTED_ENTRY,
         Operation::SetXattr(_) | Operation::GetXattr(_) | Operation::ListXattr(_) => XATTR,
         _ => 0,

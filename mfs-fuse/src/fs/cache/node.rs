@@ -18,6 +18,7 @@ use super::directory::Name;
 use super::followed::{Followed, MOMENT};
 use super::idle::Unleased;
 use super::lent::{Lent, Numbers};
+use super::medium::Medium;
 use super::memory::Memory;
 use super::names::{NamedAt, Names};
 use super::pattern::Plan;
@@ -81,6 +82,7 @@ pub(super) struct Inner {
     /// How often names were looked up in vain here, by directory.
     pub(super) missed: HashMap<InodeNo, Missed>,
     pub(super) unleased: Unleased,
+    pub(super) medium: Medium,
     pub(super) walk: Walk,
     pub(super) sweep: Sweep,
     /// The files whose leases may be of no more use.
@@ -251,18 +253,11 @@ impl NodeCache {
         self.features.load(Relaxed) & feature != 0
     }
 
-    /// Whether a file that may be read by so much as its attributes say is to be opened with BRIEF.
-    pub fn opens_briefly(
-        &self,
-        now: Duration,
-        ino: InodeNo,
-        may: impl FnOnce(&Attr) -> bool,
-    ) -> bool {
-        self.is_granting()
-            && self.has(features::BRIEF)
-            && self.attr_if_held(now, ino).is_some_and(|attr| {
-                attr.size <= u64::from(MAX_OPENED) && attr.kind == FileKind::Regular && may(&attr)
-            })
+    /// Whether such a file comes with its opening, and may be opened with BRIEF.
+    pub fn opens_briefly(&self, attr: &Attr) -> bool {
+        self.has(features::BRIEF)
+            && attr.size <= u64::from(MAX_OPENED)
+            && attr.kind == FileKind::Regular
     }
 
     /// One or all names of a directory are not remembered, as `add` says. How many entries of it are to be fetched for

@@ -94,8 +94,8 @@ pub(super) struct Job<T: Tree> {
     fill: Option<InodeNo>,
     /// It opens a file for writing.
     intent: Option<WriteIntent<T>>,
-    /// It opens a file that is to be closed at once, if its client may open it by itself.
-    brief: bool,
+    /// Of the flags of an open, those that concern its answer: BRIEF and WHOLE.
+    hints: OpenFlags,
     /// Other writes wait for it.
     head: Option<Head<T>>,
 }
@@ -135,11 +135,11 @@ impl<T: Tree> Dispatch<T> {
             _ => None,
         };
         let caller = self.tree.vouch(request.caller, trust_root);
-        let mut brief = false;
+        let mut hints = OpenFlags::empty();
         if let Operation::Open(open) = &mut operation {
             self.admit_leased(session, &caller, open);
-            brief = open.flags.contains(OpenFlags::BRIEF);
-            open.flags -= OpenFlags::BRIEF;
+            hints = open.flags & (OpenFlags::BRIEF | OpenFlags::WHOLE);
+            open.flags -= hints;
         }
         let job = Job {
             dispatch: Arc::clone(self),
@@ -155,7 +155,7 @@ impl<T: Tree> Dispatch<T> {
             has_waited: false,
             fill: None,
             intent: None,
-            brief,
+            hints,
             head: None,
         };
         let is_submitted = job.unless_read_in_place().is_some_and(Job::line_up);
@@ -476,7 +476,7 @@ impl<T: Tree> Job<T> {
             .as_ref()
             .and_then(|telling| dispatch.begin_guarding(telling, session, &effects));
         if guarding.is_some() {
-            dispatch.add_contents(session, &effects, &mut answer);
+            dispatch.add_contents(session, &effects, self.hints, &mut answer);
         }
         if telling.is_some() || self.change.is_some() {
             dispatch.notice();
@@ -494,7 +494,7 @@ impl<T: Tree> Job<T> {
         });
         drop(guarding);
         granted.leases |= kept;
-        if self.brief && granted.leases.contains(Leases::HANDLE) {
+        if self.hints.contains(OpenFlags::BRIEF) && granted.leases.contains(Leases::HANDLE) {
             self.close_again(&mut answer);
         }
         Ok((answer, granted))
