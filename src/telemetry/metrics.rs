@@ -237,7 +237,7 @@ metrics! {
     /// Those of them that a program has wanted then.
     MOUNT_PREFETCHES_USED: Counter = "mfs_mount_prefetches_used_total",
         Counter, Count, Experimental, Mount;
-    /// Times that the answer to a recall has waited 20 ms or more in vain for the kernel to take note of a changed name.
+    /// Times that the answer to a recall has waited for a time to run out, since the kernel could not be told of a changed name.
     MOUNT_RECALLS_STALLED: Counter = "mfs_mount_recalls_stalled_total",
         Counter, Count, Experimental, Mount;
     /// Operations executed on this node's own files directly (dfsa=1), by operation.

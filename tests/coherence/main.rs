@@ -34,12 +34,14 @@ mod opens;
 mod outcome;
 mod programs;
 mod races;
+mod rivals;
 mod sizes;
 mod stage;
 mod sweeps;
 mod sys;
 mod turns;
 mod updates;
+mod users;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -75,6 +77,8 @@ const ALL: &[(&str, &[Case])] = &[
     ("access", access::CASES),
     ("turns", turns::CASES),
     ("updates", updates::CASES),
+    ("users", users::CASES),
+    ("rivals", rivals::CASES),
 ];
 
 /// In how many rounds between mounts all else is played once.
@@ -92,8 +96,10 @@ fn main() -> ExitCode {
     let (mut trials, mut alone) = (Vec::new(), Vec::new());
     let mut names = Vec::new();
     for (about, cases) in ALL {
-        let plays_alone =
-            matches!(*about, "chores" | "updates" | "growth" | "messages" | "sweeps" | "access");
+        let plays_alone = matches!(
+            *about,
+            "chores" | "updates" | "growth" | "messages" | "sweeps" | "access" | "users" | "rivals"
+        );
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {
                 let is_main = matches!(pair, Pair::Remotes | Pair::Direct | Pair::Served);

@@ -14,6 +14,7 @@ cases! {
         what_was_fetched_ahead_is_as_new_as_its_file,
         nothing_is_fetched_ahead_whose_time_of_access_would_tell,
         nothing_is_fetched_ahead_while_nothing_may_be_remembered,
+        medium_files_come_with_their_opening_if_they_are_read_to_their_ends,
         who_lists_a_tree_finds_the_next_directories_there,
         so_does_who_lists_a_tree_of_his_own_node,
         a_walk_by_names_through_the_own_node_lists_its_directories,
@@ -29,16 +30,17 @@ cases! {
 }
 
 /// What was fetched ahead, and how much of it was used.
-const PREFETCHES: [&str; 2] = ["mfs_mount_prefetches_total", "mfs_mount_prefetches_used_total"];
+pub(super) const PREFETCHES: [&str; 2] =
+    ["mfs_mount_prefetches_total", "mfs_mount_prefetches_used_total"];
 
-const REQUESTS: &str = "mfs_mount_requests_total";
+pub(super) const REQUESTS: &str = "mfs_mount_requests_total";
 
 /// Python that opens the file `f` of 16 MiB, and knows its pages in no order.
 const ALL_OVER: &str = "import os; f = os.open('f', os.O_RDONLY); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_RANDOM)\n\
     pages = [n * 2654435761 % 4096 for n in range(4096)]";
 
 /// Runs shell in the case's directory at its home.
-fn at_home(two: &Two<'_>, line: &str) -> String {
+pub(super) fn at_home(two: &Two<'_>, line: &str) -> String {
     let (home, directory) = two.home();
     home.run(&format!("cd {} && {line}", directory.display()))
 }
@@ -86,6 +88,15 @@ fn nothing_is_fetched_ahead_while_nothing_may_be_remembered(two: &Two<'_>) {
     (1..=400).for_each(|name| _ = writer.open(&name.to_string(), libc::O_WRONLY).unwrap());
     let line = "test $(cat $(ls -U | head -n 150) | sort -u | wc -l) = 150";
     assert_eq!(Quiet::mount(two).raised_by(line, PREFETCHES), [0, 0]);
+}
+
+fn medium_files_come_with_their_opening_if_they_are_read_to_their_ends(two: &Two<'_>) {
+    at_home(two, "for n in $(seq 100); do head -c $((262145 - n)) /dev/urandom >$n; done");
+    for (line, reads) in [("head -c 9 * | md5sum", 100..200), ("md5sum *", 0..80)] {
+        let (quiet, expected) = (Quiet::mount(two), at_home(two, line));
+        let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), expected));
+        assert!(reads.contains(&sent["Read"]), "{line}: {sent:?}");
+    }
 }
 
 fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {

@@ -42,6 +42,7 @@ use std::time::Duration;
 use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::since_boot;
 use mfs::sync::{Mutex, RwLock};
+use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
 use mfs::types::{InodeNo, Leases, NodeId};
 use mfs::wire::{Leased, MAX_LEASED, Recall, features};
 
@@ -346,6 +347,7 @@ fn evict_beyond<'a>(nodes: impl IntoIterator<Item = &'a Arc<NodeCache>> + Clone,
 
 /// Gives back the places of directories when the kernel does not follow their names any more.
 fn give_back_places(recall: u64, returns: Returns, followed: Vec<(InodeNo, Duration)>) {
+    MOUNT_RECALLS_STALLED.add_one();
     let longest = followed.iter().map(|(_, left)| *left).max().unwrap_or_default();
     tokio::spawn(async move {
         tokio::time::sleep(longest).await;
