@@ -154,18 +154,25 @@ def repeated(count, line):
 
 
 @contextlib.contextmanager
-def beside(directory, line):
-    """Another mount of this node runs a line in the directory again and again."""
+def other_mount(directory):
+    """The directory in another mount of this node."""
     mount = tempfile.mkdtemp()
     run(f"mount -t mfs -o dfsa=0 mfs {mount}")
-    other = subprocess.Popen(f"trap 'exit 0' TERM; while :; do {line}; done", shell=True, cwd=mount + directory.removeprefix("/mfs"))
     try:
-        time.sleep(0.3)
-        yield
+        yield mount + directory.removeprefix("/mfs")
     finally:
-        other.terminate()
-        other.wait()
         run(f"umount {mount} && rmdir {mount}")
+
+
+@contextlib.contextmanager
+def beside(directory, line):
+    """That runs a line there again and again."""
+    with other_mount(directory) as there, subprocess.Popen(f"trap 'exit 0' TERM; while :; do {line}; done", shell=True, cwd=there) as other:
+        try:
+            time.sleep(0.3)
+            yield
+        finally:
+            other.terminate()
 
 
 def busy(directory, _inputs):
@@ -220,8 +227,41 @@ def database(directory, _inputs):
     yield "a transaction of one row", asked(["INSERT INTO t VALUES(1)"] * 100, "small.db")
 
 
+def shared(directory, inputs):
+    """Files of a project as a member finds them: they are another's, and have an access control list and a label."""
+    member, files = "setpriv --reuid 1000 --regid 1000 --groups 50", f"{directory}/a/b"
+    loop = lambda operation: each(f"{member} {inputs}/loops {operation} {files} 1000 4096 1 600")
+    if not os.listdir(directory):
+        os.makedirs(files)
+        run(f"{inputs}/loops create {files} 1000 4096 1 600 && cd {files} && chmod 600 * && chmod 711 ..")
+        run(f"cd {files} && setfacl -m g:50:r * && setfattr -n security.selinux -v system_u:object_r:tmp_t:s0 *")
+    cool(directory)
+    yield "ls -l of 1,000 files of a project, client cold", timed(f"{member} ls -l {files} >/dev/null")
+    loop("stat")
+    for row, operation in [("stat one of them, warm", "stat"), ("read one of them", "read"), ("read that again", "read")]:
+        yield row, loop(operation)
+
+
+def medium(directory, inputs):
+    files = 500
+    if not os.listdir(directory):
+        run(f"{inputs}/loops create {directory} {files} {110 << 10} 1 600")
+    for row, command in [("cat a file of 110 KiB", "cat *"), ("tar c of it", "tar c . | cat"), ("head of it", "head -c 9 *")]:
+        cool(directory)
+        yield f"{row}, client cold", timed(f"cd {directory} && {command} >/dev/null") / files
+
+
+def rivals(directory, _inputs):
+    """Two mounts change one directory."""
+    os.chdir(directory)
+    with other_mount(directory) as there:
+        run(f"bash -c 'touch {{a,b}}{{1..100}}' && sleep 1.2 && ls -l . {there}")
+        yield "remove a file while another does, both have seen all", timed(f"rm {there}/a* & rm b* && wait $!") / 100
+        yield "make a directory that the other removes", growth.each(lambda _: (os.mkdir("d"), os.rmdir(f"{there}/d")), range(50))
+
+
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
-    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database}
+    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
