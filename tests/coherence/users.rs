@@ -1,6 +1,9 @@
 //! Ordinary users, and files with groups, access control lists and labels: they take no more messages than root's own, and nothing
 //! that is remembered for that lets anybody in.
 
+use std::time::Duration;
+
+use mfs_tests::eventually;
 use rustix::io::Errno;
 
 use super::messages::Quiet;
@@ -10,6 +13,7 @@ use super::sweeps::{PREFETCHES, REQUESTS, at_home};
 cases! {
     REMOTE:
         a_users_path_takes_no_request_of_the_kernel,
+        directories_of_the_own_node_that_he_may_not_list_are_remembered,
         lists_and_labels_come_with_a_listing,
         files_of_others_are_fetched_ahead_and_read_again_without_a_message,
         what_the_home_withholds_opens_nothing_that_is_remembered;
@@ -24,6 +28,19 @@ fn a_users_path_takes_no_request_of_the_kernel(two: &Two<'_>) {
     let line = format!("{USER} --clear-groups stat -c %s $(yes $PWD/f | head -n 1000)");
     let [requests] = Quiet::mount(two).raised_by(&line, [REQUESTS]);
     assert!(requests < 500, "1,000 looks took {requests} requests");
+}
+
+fn directories_of_the_own_node_that_he_may_not_list_are_remembered(two: &Two<'_>) {
+    at_home(two, "mkdir -p a/b/c && touch a/b/c/f && chmod 711 a a/b");
+    let quiet = Quiet::mount_at(two.home().0, two);
+    let line = format!("{USER} --clear-groups stat -c %s $(yes a/b/c/f | head -n 1000)");
+    eventually("the kernel finds the file by itself", Duration::from_secs(60), || {
+        quiet.raised_by(&line, [REQUESTS])[0] < 500
+    });
+    quiet.run(&format!(
+        "mv {0}/a/b {0}/a/moved && test ! -e a/b/c/f",
+        two.through("/mfs").display()
+    ));
 }
 
 /// One list is too long for that, and one file has a name that root alone sees.

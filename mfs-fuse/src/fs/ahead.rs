@@ -22,9 +22,8 @@ use mfs::sync::Mutex;
 use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
 use tokio::sync::watch;
 
-use super::backing::{Backing, Origin};
+use super::backing::Backing;
 use super::handle_map::{Detail, Fetched, Listed, OpenFile, OpenedHere, Opener};
-use super::inode_map::Subject;
 use super::listing::LISTING_STRETCH;
 use super::process::Asker;
 use super::{MountedFs, Place, Request};
@@ -57,7 +56,7 @@ const HUGE: u64 = 8 << 20;
 const QUIET: Duration = Duration::from_secs(10);
 
 /// How long anybody waits for mfsd to list a directory that is here: it may just be starting anew.
-const LONGEST: Duration = Duration::from_secs(1);
+pub(super) const LONGEST: Duration = Duration::from_secs(1);
 
 /// How long after it was listed to its end a small directory is one that was never listed.
 const MOMENT: Duration = Duration::from_millis(100);
@@ -76,6 +75,8 @@ pub(super) struct Missed {
     last: Duration,
     /// How often its own attributes were.
     looks: u32,
+    /// How often directories in it were, as paths led through them.
+    passes: u32,
 }
 
 /// The directory that was listed last, if that was only in part: the next time it goes on from there.
@@ -93,7 +94,7 @@ struct Beside(watch::Sender<Option<InodeNo>>);
 
 impl Default for Missed {
     fn default() -> Self {
-        Self { names: 0, next: FIRST, listed: None, last: Duration::ZERO, looks: 0 }
+        Self { names: 0, next: FIRST, listed: None, last: Duration::ZERO, looks: 0, passes: 0 }
     }
 }
 
@@ -125,8 +126,19 @@ impl Missed {
     }
 
     /// They are asked for, if it is.
-    fn take_looks(&mut self, _: Duration) -> Option<u32> {
+    pub(super) fn take_looks(&mut self, _: Duration) -> Option<u32> {
         (self.looks >= LOOKS).then(|| std::mem::take(&mut self.looks))
+    }
+
+    /// A directory in it was missed. How often some were, if it is time to ask for this one: those that are passed most are likeliest.
+    pub(super) fn add_pass(&mut self, _: Duration) -> Option<u32> {
+        self.passes = self.passes.saturating_add(1);
+        (self.passes >= LOOKS).then_some(self.passes)
+    }
+
+    /// It is asked for, if it is.
+    pub(super) fn take_passes(&mut self, _: Duration) -> Option<u32> {
+        (self.passes >= LOOKS).then(|| std::mem::take(&mut self.passes))
     }
 
     /// The last one does not count: no listing would have spared it, as its home does not let it be remembered.
@@ -259,25 +271,6 @@ impl MountedFs {
             Ok(place) => self.list_ahead(request, at.parent, &place, Missed::add).await,
             Err(_) => false, // the kernel has forgotten it
         }
-    }
-
-    /// Has mfsd asked for the attributes of a directory of this node, if that is due; nobody waits for it. Its names have outlasted
-    /// its lease, so none is missed that would have it listed. Or for those of any file, to begin a session (`cache::idle`).
-    pub(super) fn lease_again(&self, request: &Request, subject: &Subject) {
-        let Some((node, file, home)) = self.at_home(subject) else { return };
-        let Some(local) = self.nodes.local(node) else { return };
-        let (cache, now) = (self.cache.node(node), since_boot());
-        let is_due = cache.asks_for_session(now)
-            || (cache.has_names_of(home) && cache.missed(now, home, Missed::take_looks).is_some());
-        let Some(server) = local.server().filter(|_| is_due).cloned() else { return };
-        let (nobody, caller) = (Asker { tid: 0, ..request.asker }, request.caller.clone());
-        tokio::spawn(async move {
-            let (stamp, origin) = (cache.stamp(), Origin::of(nobody, &caller));
-            let asking = server.call_leased(&origin, op::GetAttr { file, open: None });
-            if let Ok(answer) = tokio::time::timeout(LONGEST, asking).await {
-                cache.note_attr(since_boot(), stamp, &answer);
-            }
-        });
     }
 
     /// What goes on with the listing of a directory of this node, if that is unfinished, now that many of its files were looked

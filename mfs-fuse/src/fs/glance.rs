@@ -134,6 +134,11 @@ impl MountedFs {
             Ok(entry) => entry,
             Err(errno) => return Some(Err(errno)),
         };
+        // The usual way asks for a lease then.
+        let passed = home.filter(|_| entry.attr.kind == FileKind::Directory);
+        if passed.and_then(|home| cache.missed(since_boot(), home, Missed::add_pass)).is_some() {
+            return None;
+        }
         home.and_then(|home| cache.missed(since_boot(), home, Missed::add));
         Some(Ok((self.admit_at(asker, (parent, name), node, entry), Believed::NOTHING)))
     }

@@ -44,6 +44,7 @@ mod moved;
 mod namespace;
 pub mod nodes;
 mod open_file;
+mod own_leases;
 mod own_reads;
 pub mod pages;
 mod points;

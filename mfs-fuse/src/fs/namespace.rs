@@ -47,6 +47,7 @@ impl MountedFs {
                 self.place(&origin, parent, Errno::NotDir).await?
             }
         };
+        self.lease_name(request, &place, &name);
         if self.waits_for_listing(request.asker, &place).await
             && let Some(known) = self.known_entry(request.asker, parent, &name)
         {
