@@ -116,8 +116,14 @@ impl Port {
     }
 
     /// Answers that a file or directory is open without its home, and then sees to what may be wanted next.
-    fn answer_open<T>(&self, name: &'static str, fh: Fh, reply: impl Reply<T>, opened: T) {
-        let prefetch = self.fs.prefetch(fh);
+    fn answer_open<T>(
+        &self,
+        name: &'static str,
+        (asker, fh): (Asker, Fh),
+        reply: impl Reply<T>,
+        opened: T,
+    ) {
+        let prefetch = self.fs.prefetch(asker, fh);
         Self::answer_known(name, reply, Ok(opened));
         if let Some(prefetch) = prefetch {
             self.begin(prefetch);
@@ -174,7 +180,12 @@ impl Port {
             );
         }
         if let Some(fh) = self.fs.known_directory(asker, ino) {
-            return self.answer_open("opendir", fh, reply, self.fs.opened_directory(ino, fh));
+            return self.answer_open(
+                "opendir",
+                (asker, fh),
+                reply,
+                self.fs.opened_directory(ino, fh),
+            );
         }
         self.answer("opendir", reply, move |fs| async move {
             let fh = fs.unless_missed(asker, ino, fs.opendir(&Request::of(asker), ino).await)?;
@@ -359,7 +370,7 @@ impl Port {
         reply: impl Reply<Opened>,
     ) {
         if let Some(opened) = self.known_open(asker, ino, access, flags) {
-            return self.answer_open("open", opened.fh, reply, opened);
+            return self.answer_open("open", (asker, opened.fh), reply, opened);
         }
         let work = move |fs: Arc<MountedFs>| async move {
             let request = Request::of(asker);
@@ -367,7 +378,7 @@ impl Port {
             let opened = fs.unless_missed(asker, ino, open.await);
             if let Ok(opened) = &opened {
                 fs.has_opened(asker);
-                fs.prefetch(opened.fh).into_iter().for_each(eager::spawn);
+                fs.prefetch(asker, opened.fh).into_iter().for_each(eager::spawn);
             }
             opened
         };

@@ -44,14 +44,10 @@ impl Xattrs {
 
     /// Whether the file is known not to have this one.
     pub fn lacks(&self, name: &[u8]) -> bool {
-        // File systems answer to other names without listing them, or refuse them.
-        const LISTED: [&[u8]; 4] = [b"user.", b"security.", Xattrs::ACL, Xattrs::DEFAULT_ACL];
         match self {
             Self::Unknown => false,
             Self::None => true,
-            Self::Some(summary) => {
-                LISTED.iter().any(|listed| name.starts_with(listed)) && !summary.has(name)
-            }
+            Self::Some(summary) => summary.would_list(name) && !summary.has(name),
         }
     }
 
@@ -108,6 +104,15 @@ impl XattrSummary {
     /// Most bytes of the names together, and of a value: an access control list of 31 entries fits.
     pub const MAX_LEN: usize = 256;
 
+    /// File systems answer to other names without listing them, or refuse them. A list of another kind (NFSv4) may stand for POSIX's.
+    fn would_list(&self, name: &[u8]) -> bool {
+        let is_acl = |name: &[u8]| name == Xattrs::ACL || name == Xattrs::DEFAULT_ACL;
+        let is_other_kind = |own: &[u8]| own.starts_with(b"system.") && !is_acl(own);
+        name.starts_with(b"user.")
+            || name.starts_with(b"security.")
+            || (is_acl(name) && !self.names.split(|byte| *byte == 0).any(is_other_kind))
+    }
+
     fn has(&self, name: &[u8]) -> bool {
         self.names.split(|byte| *byte == 0).any(|own| own == name)
     }
@@ -134,6 +139,7 @@ mod tests {
     fn a_list_that_is_not_told_is_not_missing() {
         let xattrs = Xattrs::summarise(b"system.posix_acl_access\0", |_| None);
         assert!(xattrs.value(Xattrs::ACL).is_none() && !xattrs.lacks(Xattrs::ACL));
+        assert!(!Xattrs::summarise(b"system.nfs4_acl\0", |_| None).lacks_acls());
         assert!(!Xattrs::Unknown.lacks_acls());
     }
 }

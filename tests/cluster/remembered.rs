@@ -254,6 +254,7 @@ fn the_own_nodes_files_are_remembered_again_after_a_pause() {
     n1.run("mkdir /data/d && touch /data/d/f");
     let has_session =
         || n1.daemon_figures()["mfs_server_sessions"].as_u64().is_some_and(|count| count > 0);
+    eventually("the mount has a session", LONG, has_session);
     eventually("the session ends", 4 * LONG, || n1.run("sleep 2").is_empty() && !has_session());
     let asked = || n1.mount_figures()["mfs_mount_requests_total"].as_u64().expect("a count");
     eventually("the kernel finds the file by itself", LONG, || {
@@ -302,6 +303,21 @@ fn where_root_is_nobody_as_much_is_remembered_and_root_gains_nothing() {
         assert!(refused.contains("Permission denied"), "{line}: {refused}");
     }
     assert!(n1.refused(&format!("exec <{directory}/roots")).contains("Permission denied"));
+}
+
+/// The mount takes its root for trusted, and so does not know by itself that he is refused.
+#[test]
+fn a_root_whom_the_export_squashes_loses_a_file_that_is_closed_to_others() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.configure("[export]\nsquash = \"all\"");
+    n2.run("mkdir -p /srv/d && cd /srv/d && echo text >f && chown 7:7 f");
+    eventually("it is remembered", LONG, || {
+        requests_of(n1, "/mfs/n2/srv/d", "cat f", "cat f") == 0
+    });
+    n2.run("chmod 600 /srv/d/f");
+    eventually("the mode is seen", LONG, || n1.run("stat -c %a /mfs/n2/srv/d/f") == "600");
+    assert!(n1.refused("cat /mfs/n2/srv/d/f").contains("Permission denied"));
 }
 
 /// Whether the kernel knows F_GETDELEG.

@@ -108,6 +108,7 @@ impl MountedFs {
             let answer =
                 place.backing.call_leased(&origin, op::Open { flags: asked, ..call.clone() }).await;
             cache.note_open(since_boot(), stamp, (request.caller.uid, flags), &answer);
+            self.cache.trim();
             let opened = answer.result?;
             if !opened.closed {
                 opened.entry.attr.kind

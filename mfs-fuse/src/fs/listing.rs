@@ -104,7 +104,7 @@ impl MountedFs {
                 }
                 self.end_keeping(ino, keeping, Some(&listed));
                 drop(flight);
-                self.prefetch(fh).into_iter().for_each(eager::spawn);
+                self.prefetch(asker, fh).into_iter().for_each(eager::spawn);
             }
         }
         Ok(page)

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::backing::Backing;
 use super::cache::{Collecting, Cursor, NodeCache, Reached};
-use super::handle_map::Fh;
+use super::handle_map::{Fh, Opener};
 use super::io::is_due;
 use super::listing::{SMALL_DIRECTORY, whole};
 use super::process::Asker;
@@ -58,14 +58,22 @@ impl Default for Prefetches {
 impl MountedFs {
     /// Somebody has opened a file to read it, or a directory: what fetches that which he is likely to want next, if anything. To be
     /// called before he is answered, while his groups can be read.
-    pub fn prefetch(self: &Arc<Self>, fh: Fh) -> Option<impl Future<Output = ()> + Send + use<>> {
+    pub fn prefetch(
+        self: &Arc<Self>,
+        asker: Asker,
+        fh: Fh,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let handle = self.handles.find(fh)?;
         let open =
             handle.as_open().filter(|open| self.cache.node(open.node).is_unused(open.home))?;
-        let (fs, caller) = (Arc::clone(self), open.caller().clone());
+        // Who has opened a directory here was not looked at, and may be gone by now.
+        let caller = match &open.opener {
+            Opener::Here(here) if here.is_directory() => asker.caller(),
+            Opener::Here(_) | Opener::AtHome(..) => open.caller().clone(),
+        };
         // He is not waited for, and may be gone before it is there.
         let reader = Request { asker: Asker { uid: caller.uid, gid: caller.gid, tid: 0 }, caller };
-        let (ino, key) = (open.ino, (open.node, open.home));
+        let (fs, ino, key) = (Arc::clone(self), open.ino, (open.node, open.home));
         // All of a batch go out together.
         Some(async move { eager::at_once(|| fs.begin_batch(&reader, ino, key)) })
     }

@@ -4,6 +4,8 @@
 //! is known already. Only node names are directories; all else is a symbolic link, resolved but not listed,
 //! since a directory reached by two names would move in the kernel from one to the other.
 
+use std::sync::LazyLock;
+
 use mfs::membership::{Member, View};
 use mfs::telemetry::Snapshot;
 use mfs::telemetry::instruments::Keeper;
@@ -21,8 +23,11 @@ use super::selection::{STATS_XATTR, SelectRequest};
 /// The synthetic directory of the top that is not a node's.
 const MAGIC: &str = "magic";
 
-/// A group without members: its number is -1 in 16 bits, and must not be used (Debian Policy 9.2.2; systemd, "Users, Groups, UIDs and GIDs").
-const EMPTY_GROUP: u32 = 65_535;
+/// A group that no process has: -2, the anonymous one of NFS. None in a user namespace that lacks some numbers (user_namespaces(7)).
+static EMPTY_GROUP: LazyLock<Option<u32>> = LazyLock::new(|| {
+    let map = std::fs::read_to_string("/proc/self/gid_map").ok()?;
+    map.split_whitespace().eq(["0", "0", "4294967295"]).then_some(u32::MAX - 1)
+});
 
 // === impl MountedFs ===
 
@@ -92,7 +97,9 @@ impl MountedFs {
                 let members = self.nodes.view().map_or(0, |view| view.members().len());
                 // The kernel may not remember that the root of a mount has no access control list (fs/fuse/inode.c, ACL_DONT_CACHE), and
                 // would ask with each path of a user. It looks for none where the group may do nothing (fs/namei.c, `acl_permission_check`).
-                (attr.mode, attr.gid) = (0o705, EMPTY_GROUP);
+                if let Some(gid) = *EMPTY_GROUP {
+                    (attr.mode, attr.gid) = (0o705, gid);
+                }
                 attr.nlink += u32::try_from(members).unwrap_or(u32::MAX - 2);
             }
             // Everybody may make files through it; the node's own directory decides.

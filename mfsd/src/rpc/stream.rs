@@ -23,7 +23,7 @@ use super::tree::Tree;
 use crate::peer::Peer;
 
 /// Bytes that one entry of a listing with attributes takes, roughly: 40 of a name, 60 of a file id, 100
-/// of attributes, and the structures around them.
+/// of attributes, and the structures around them. Long extended ones take up to three times as much, but a listing ends at a mebibyte.
 const LISTED_ENTRY: usize = 512;
 
 /// Largest value, or list of names, of extended attributes.

@@ -11,7 +11,7 @@ use mfs::wire::{MAX_OPENED, MAX_WHOLE, features};
 
 use super::node::NodeCache;
 
-/// An opening costs one of credit, and a reading of the end earns two: at least half of what comes is used.
+/// An opening costs one of credit, and a reading of the end earns two, also that of tail(1).
 const EARNED: u8 = 2;
 
 /// From so much credit on files come whole; twice as much is saved up at most.
