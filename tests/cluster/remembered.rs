@@ -143,8 +143,9 @@ fn a_file_that_its_own_node_writes_past_the_server_is_seen_as_it_is() {
 fn the_data_of_what_the_kernel_forgets_is_given_back() {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
+    // Too large to come with their opening: then their pages would need no lease of their own.
     n2.run(
-        "mkdir /data/d && cd /data/d && for f in $(seq 100); do head -c 100000 /dev/zero >$f; done",
+        "mkdir /data/d && cd /data/d && for f in $(seq 100); do head -c 300000 /dev/zero >$f; done",
     );
     let data_of_n1 = || {
         let held: Value = serde_json::from_str(&n2.run("mfs why /data/d/50 --json")).unwrap();
