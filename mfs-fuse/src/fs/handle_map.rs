@@ -302,7 +302,7 @@ impl HandleMap {
         self.inner.lock().lockers.get(&ino).is_some_and(|owners| owners.contains(owner))
     }
 
-    /// What an owner holds at the home of a file, if it may lock that by itself ([`Lockers::only`]).
+    /// What an owner holds at the home of a file, if it may lock that by itself (`Lockers::only`).
     pub fn only_locks(&self, ino: InodeNo, owner: LockOwner) -> Option<HeldLocks> {
         let inner = self.inner.lock();
         inner.lockers.get(&ino).map_or_else(|| Some(HeldLocks::default()), |all| all.only(owner))
