@@ -68,8 +68,8 @@ fn a_rewound_stream_shows_the_directory_anew(two: &Two<'_>) {
 }
 
 fn nothing_of_a_half_read_stream_comes_back_after_it_was_rewound(two: &Two<'_>) {
-    two.a.mkdir("d").unwrap();
-    names(20).iter().for_each(|name| two.a.put(&format!("d/{name}"), b"").unwrap());
+    two.maker().mkdir("d").unwrap();
+    names(20).iter().for_each(|name| two.maker().put(&format!("d/{name}"), b"").unwrap());
     let stream = two.b.open("d", O_RDONLY | O_DIRECTORY).unwrap();
     // Four entries at most.
     let short = 128;
