@@ -30,7 +30,7 @@ pub use message::{
 
 pub use crate::types::op::{MAX_IO, MAX_OPENED, MAX_PIECES};
 
-/// Most bytes of a file that go with the answer to an opening with `WHOLE`. Small answers wait behind it, 2 ms at a gigabit a second.
+/// Most bytes of a file that go with the answer to an opening with `WHOLE`. Small answers wait behind it.
 pub const MAX_WHOLE: u32 = 256 << 10;
 
 /// Most bytes of one message, 2 MiB: `MAX_IO` or a full listing, and what is around it.
