@@ -124,6 +124,50 @@ fn a_large_memory_follows_a_job_that_runs_already() {
     nothing_is_left(&cluster, &[1, 2, 3]);
 }
 
+/// A large memory, some of it locked, and a thread whose stack pointer stays at the beginning of a page.
+const AT_A_PAGE: &str = r#"
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <sys/mman.h>
+#include <unistd.h>
+register uintptr_t stack asm("sp");
+static volatile uintptr_t page, beyond = 1;
+static void *stay(void *unused) {
+    volatile char below[page + stack % page];
+    for (;;) below[0] = beyond = stack % page;
+}
+int main(void) {
+    size_t words = (101 << 20) / 8;
+    uint64_t *memory = mmap(0, words * 8, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    for (size_t at = 0; at < words; at++) memory[at] = at;
+    if (mlock(memory + (1 << 20), 1 << 16)) return 1;
+    pthread_t thread;
+    page = getpagesize();
+    pthread_create(&thread, 0, stay, 0);
+    while (beyond) usleep(1000);
+    close(creat("/data/ready", 0644));
+    while (access("/data/enough", F_OK)) usleep(10000);
+    for (size_t at = 0; at < words; at++) if (memory[at] != at) return 2;
+    puts("fine");
+    return 9;
+}
+"#;
+
+#[test]
+fn memory_follows_wherever_a_stack_pointer_is() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(1).run(&format!("gcc -pthread -o /data/program -x c - <<'EOF'\n{AT_A_PAGE}\nEOF"));
+    let job = Moving::begin(&cluster, "exec /data/program");
+    for to in ["n1", "n2"] {
+        let told = migrate(&job, to);
+        assert!(told["image_bytes"].as_u64() < Some(16 << 20), "{told}");
+        assert!(told["followed_bytes"].as_u64() >= Some(100 << 20), "{told}");
+    }
+    is_fine(job);
+}
+
 #[test]
 fn a_target_that_fails_leaves_a_large_job_where_it_was() {
     let cluster = Setup::nodes(3).up();

@@ -64,6 +64,10 @@ async fn dump_once(
             images.find_room(processes::memory_to_image(tree.first))?;
         }
         criu.dump(tree, images.path(), memory, Then::Stopped).await?;
+        if memory == Memory::Follows {
+            let path = images.path().to_owned();
+            tokio::task::spawn_blocking(move || pages::leave_out(&path)).await??;
+        }
         anyhow::Ok((images, memory))
     };
     let can_follow = order.post_copy && criu.post_copy && pages::is_large(tree.first);
