@@ -67,7 +67,7 @@ pub(crate) const CAPABILITIES: &[Capability] = &[
     wanted(20, "POSIX_ACL", "the kernel's own checks must know the lists that the home applies"),
     refused(21, "ABORT_ERROR", "an aborted mount ends its reader threads either way"),
     wanted(22, "MAX_PAGES", "requests of 1 MiB"),
-    refused(23, "CACHE_SYMLINKS", "links of the kernel's own file systems change their targets"),
+    refused(23, "CACHE_SYMLINKS", "a link that was replaced would be followed without a question"),
     refused(24, "NO_OPENDIR_SUPPORT", "listings go on through an open directory"),
     refused(25, "EXPLICIT_INVAL_DATA", "without effect beside AUTO_INVAL_DATA"),
     refused(26, "MAP_ALIGNMENT", "only for DAX"),

@@ -98,7 +98,7 @@ impl fuser::Filesystem for Port {
 
     fn readlink(&self, r: &fuser::Request, number: INodeNo, reply: fuser::ReplyData) {
         let (asker, ino) = (asker(r), ino(number));
-        if let Some(target) = self.fs.target_at_once(ino) {
+        if let Some(target) = self.fs.target_at_once(asker, ino) {
             return Self::answer_known("readlink", reply, Ok(target));
         }
         self.answer("readlink", reply, move |fs| async move {

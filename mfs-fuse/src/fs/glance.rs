@@ -60,7 +60,10 @@ impl MountedFs {
     }
 
     /// [`Self::readlink`] by what is remembered, or by a look.
-    pub fn target_at_once(&self, ino: InodeNo) -> Option<Bytes> {
+    pub fn target_at_once(&self, asker: Asker, ino: InodeNo) -> Option<Bytes> {
+        if self.is_doubtful(asker, ino) {
+            return None;
+        }
         self.known_target(ino).or_else(|| self.seen_target(ino))
     }
 

@@ -130,7 +130,7 @@ impl MountedFs {
         let is_followed = attr.kind == FileKind::Directory
             && self.inodes.is_at(attr.ino, parent, name)
             && !self.is_looking();
-        let is_found = is_followed || attr.kind == FileKind::Regular;
+        let is_found = is_followed || matches!(attr.kind, FileKind::Regular | FileKind::Symlink);
         let at = is_found.then(|| self.named_at(parent, name)).flatten();
         let followed_in = at.as_ref().filter(|_| is_followed).map(|at| at.home);
         let found = at.map_or(Duration::ZERO, |at| cache.let_find(since_boot(), home, at));

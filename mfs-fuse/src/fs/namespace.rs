@@ -184,6 +184,7 @@ impl MountedFs {
         if let Subject::Link { target, .. } = self.subject(ino)? {
             return Ok(target.into_bytes().into());
         }
+        self.find_again(request, ino).await?;
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::Inval).await?;
         let cache = self.cache.node(place.node);

@@ -7,7 +7,7 @@
 //! is true if the attributes were leased without a break since it was found, or if its directory is remembered still;
 //! else its home is asked (`fs::found`).
 //!
-//! Not so symbolic links, which the kernel follows without a question.
+//! Of a symbolic link it asks for the target instead, each time that it follows one (`caps`).
 
 use std::collections::HashMap;
 use std::time::Duration;
