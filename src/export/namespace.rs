@@ -41,9 +41,7 @@ impl Export {
 
     pub(super) fn read_link(&self, file: &FileId) -> Result<Bytes, Errno> {
         match self.tree.find(file)? {
-            Node::File(found) if found.kind()? == FileKind::Symlink => {
-                Ok(rustix::fs::readlinkat(&found.fd, "", Vec::new())?.into_bytes().into())
-            }
+            Node::File(found) if found.kind()? == FileKind::Symlink => found.target(),
             Node::File(_) | Node::Barred(_) => Err(Errno::Inval),
         }
     }

@@ -7,6 +7,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rustix::fs::{FileType, RawDir, SeekFrom};
 
 use super::hidden::Reached;
@@ -14,9 +15,10 @@ use super::impersonate::Impersonation;
 use super::mounts::Mount;
 use super::open_file::{Body, OpenFile};
 use super::sys;
-use super::tree::{Found, Tree};
+use super::tree::{Found, Node, Tree};
+use crate::clock::unix_seconds;
 use crate::types::op::{DirEntry, Listing, ReadDir};
-use crate::types::{AccessMode, Caller, Errno, FileKind, FileName};
+use crate::types::{AccessMode, Attr, Caller, Errno, FileKind, FileName};
 
 /// Most bytes asked of the kernel at once: some hundreds of entries.
 const BUFFER: usize = 32 * 1024;
@@ -144,7 +146,15 @@ fn complete(tree: &Tree, directory: &Found, raw: RawEntry, attributes: bool) -> 
     let RawEntry { name, kind, cookie, .. } = raw;
     if !attributes && let Some(kind) = kind {
         let ino = tree.number_of_name(directory, &name)?;
-        return Some(DirEntry { name, kind, ino, cookie, entry: None, unleased: false });
+        return Some(DirEntry {
+            name,
+            kind,
+            ino,
+            cookie,
+            entry: None,
+            unleased: false,
+            target: None,
+        });
     }
     let mut node = tree.step_permitted(directory, &name).ok()?;
     if attributes {
@@ -153,7 +163,21 @@ fn complete(tree: &Tree, directory: &Found, raw: RawEntry, attributes: bool) -> 
     let entry = tree.entry(&node).ok()?;
     let (kind, ino) = (entry.attr.kind, entry.attr.ino);
     let entry = attributes.then_some(entry);
-    Some(DirEntry { name, kind, ino, cookie, entry, unleased: false })
+    let target = entry.as_ref().and_then(|entry| target_of(&node, &entry.attr));
+    Some(DirEntry { name, kind, ino, cookie, entry, unleased: false, target })
+}
+
+/// What a symbolic link says, which ls(1), tar(1) and their like ask for next. Not if its time of access would tell of it: who
+/// lists may never read it.
+fn target_of(node: &Node, attr: &Attr) -> Option<Bytes> {
+    match node {
+        Node::File(link)
+            if attr.kind == FileKind::Symlink && !attr.is_access_due(unix_seconds()) =>
+        {
+            link.target().ok()
+        }
+        Node::File(_) | Node::Barred(_) => None,
+    }
 }
 
 /// About how long the entry is on the wire; its attributes take some 130 bytes.
@@ -162,7 +186,7 @@ fn size_of(entry: &DirEntry) -> usize {
         .entry
         .as_ref()
         .map_or(0, |found| found.file.as_bytes().len() + 150 + found.attr.xattrs.weight());
-    entry.name.as_bytes().len() + 40 + attributes
+    entry.name.as_bytes().len() + 40 + attributes + entry.target.as_ref().map_or(0, Bytes::len)
 }
 
 /// The kind that the directory notes; some file systems note none.

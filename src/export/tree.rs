@@ -10,6 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Statx, StatxAttributes, StatxFlags};
 
 use super::abilities::Abilities;
@@ -132,6 +133,14 @@ impl Found {
     /// EIO for a kind that Linux does not have.
     pub(super) fn kind(&self) -> Result<FileKind, Errno> {
         FileKind::from_mode(u32::from(self.stat.stx_mode)).ok_or(Errno::Io)
+    }
+
+    /// What it says, if it is a symbolic link.
+    ///
+    /// # Errors
+    /// Those of readlink(2).
+    pub(super) fn target(&self) -> Result<Bytes, Errno> {
+        Ok(rustix::fs::readlinkat(&self.fd, "", Vec::new())?.into_bytes().into())
     }
 
     /// Takes the attributes anew, after a change.

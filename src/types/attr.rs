@@ -142,6 +142,21 @@ pub struct StatFs {
     pub name_max: u32,
 }
 
+// === impl Attr ===
+
+impl Attr {
+    /// Whether a reading at `now`, in seconds since 1970, changes the time of access, as file systems are mounted if nothing else
+    /// is known (`relatime`, mount(8)).
+    pub fn is_access_due(&self, now: u64) -> bool {
+        const DAY: i64 = 24 * 60 * 60;
+        let now = i64::try_from(now).unwrap_or(i64::MAX);
+        let is_old = self.atime <= self.mtime
+            || self.atime <= self.ctime
+            || self.atime.seconds.saturating_add(DAY) <= now;
+        is_old && !self.noatime
+    }
+}
+
 // === impl DataVersion ===
 
 impl DataVersion {

@@ -10,6 +10,7 @@ mod errno;
 mod feature;
 mod flags;
 mod ids;
+mod listing;
 mod lock;
 mod name;
 mod node;

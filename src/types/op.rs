@@ -12,11 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use super::data::{Contents, Directory, Piece, ReadData, Written};
+pub use super::listing::{DirEntry, Listing};
 pub use super::lock::{HeldLock, LockFamily, LockHolder, LockKind, LockRange, TakenLock, Taking};
 use super::{
-    Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, InodeNo,
-    LockOwner, OpenFlags, OpenId, OpenProof, RenameFlags, SeekWhence, SetAttr, SetXattrMode,
-    StatFs, XattrName,
+    Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, LockOwner,
+    OpenFlags, OpenId, OpenProof, RenameFlags, SeekWhence, SetAttr, SetXattrMode, StatFs,
+    XattrName,
 };
 
 /// Most bytes of one read or write, a mebibyte and a page: large enough that the cost of a message does not
@@ -63,32 +64,6 @@ pub struct Opened {
     pub closed: bool,
     /// The [`Contents`] that came with its creation are in it.
     pub filled: bool,
-}
-
-/// One entry of a directory listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DirEntry {
-    /// The name.
-    pub name: FileName,
-    /// Its kind, as the directory has it.
-    pub kind: FileKind,
-    /// Its number, where the entry's attributes could not be had.
-    pub ino: InodeNo,
-    /// Where to go on after this entry.
-    pub cookie: u64,
-    /// Id and attributes; `None` if not asked for, or the file vanished meanwhile.
-    pub entry: Option<Entry>,
-    /// A lease of attributes that goes with the listing does not concern this entry.
-    pub unleased: bool,
-}
-
-/// A stretch of a directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listing {
-    /// In the directory's own order; `.` and `..` are not listed.
-    pub entries: Vec<DirEntry>,
-    /// Nothing follows the last entry.
-    pub end: bool,
 }
 
 /// What a device node that is created stands for: (major, minor).

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use super::error::{Malformed, Problem};
 use super::message::{decode_errno, encode_errno};
+use super::outcome::decode_target;
 use super::{field, xattrs};
 use crate::types::op::{
     DirEntry, Entry, HeldLock, Listing, LockFamily, LockHolder, LockKind, LockRange, Opened,
@@ -286,6 +287,7 @@ impl From<DirEntry> for v1::DirEntry {
             cookie: entry.cookie,
             entry: entry.entry.map(Into::into),
             unleased: entry.unleased,
+            target: entry.target.unwrap_or_default(),
         }
     }
 }
@@ -294,6 +296,7 @@ impl TryFrom<v1::DirEntry> for DirEntry {
     type Error = Malformed;
 
     fn try_from(entry: v1::DirEntry) -> Result<Self, Malformed> {
+        let target = Some(entry.target).filter(|target| !target.is_empty());
         Ok(Self {
             name: field::name("listing.entries.name", entry.name)?,
             kind: decode_kind("listing.entries.kind", entry.kind)?,
@@ -301,6 +304,7 @@ impl TryFrom<v1::DirEntry> for DirEntry {
             cookie: entry.cookie,
             entry: entry.entry.map(TryInto::try_into).transpose()?,
             unleased: entry.unleased,
+            target: target.map(|it| decode_target("listing.entries.target", it)).transpose()?,
         })
     }
 }

@@ -38,6 +38,7 @@ mod rivals;
 mod sizes;
 mod stage;
 mod sweeps;
+mod symlinks;
 mod sys;
 mod turns;
 mod updates;
@@ -74,6 +75,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("races", races::CASES),
     ("sizes", sizes::CASES),
     ("sweeps", sweeps::CASES),
+    ("symlinks", symlinks::CASES),
     ("access", access::CASES),
     ("turns", turns::CASES),
     ("updates", updates::CASES),
@@ -98,7 +100,15 @@ fn main() -> ExitCode {
     for (about, cases) in ALL {
         let plays_alone = matches!(
             *about,
-            "chores" | "updates" | "growth" | "messages" | "sweeps" | "access" | "users" | "rivals"
+            "chores"
+                | "updates"
+                | "growth"
+                | "messages"
+                | "sweeps"
+                | "access"
+                | "users"
+                | "rivals"
+                | "symlinks"
         );
         for (row, case) in cases.iter().enumerate() {
             for (column, pair) in case.pairs.iter().enumerate() {

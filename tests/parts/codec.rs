@@ -44,6 +44,7 @@ fn listing(entries: u64) -> Listing {
         cookie: number,
         entry: Some(entry(number)),
         unleased: false,
+        target: None,
     };
     Listing { entries: (1..=entries).map(one).collect(), end: true }
 }

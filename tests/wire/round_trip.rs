@@ -94,6 +94,7 @@ fn full_messages_fit_the_limit() {
         cookie: u64::MAX,
         entry: Some(Entry { file, attr }),
         unleased: true,
+        target: None,
     };
     let entries = vec![entry; ReadDir::MAX_ENTRIES as usize];
     let reply = ServerMessage::Reply(Reply {

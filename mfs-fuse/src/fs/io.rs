@@ -540,14 +540,9 @@ impl MountedFs {
     }
 }
 
-/// Whether a reading changes the time of access, as file systems are mounted if nothing else is known.
+/// Whether a reading now changes the time of access.
 pub(super) fn is_due(attr: &Attr) -> bool {
-    const DAY: i64 = 24 * 60 * 60;
-    let now = i64::try_from(mfs::clock::unix_seconds()).unwrap_or(i64::MAX);
-    let is_old = attr.atime <= attr.mtime
-        || attr.atime <= attr.ctime
-        || attr.atime.seconds.saturating_add(DAY) <= now;
-    is_old && !attr.noatime
+    attr.is_access_due(mfs::clock::unix_seconds())
 }
 
 pub(super) fn attr_of(opened: op::Opened) -> Attr {

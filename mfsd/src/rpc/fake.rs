@@ -213,6 +213,7 @@ impl FakeTree {
                 cookie: 1,
                 entry: Some(Entry { file: file.id.clone(), attr: attr(file) }),
                 unleased: false,
+                target: None,
             })
         };
         Listing { entries: listed.filter_map(entry).collect(), end: true }

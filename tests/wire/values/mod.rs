@@ -230,16 +230,24 @@ fn stat_fs() -> impl Strategy<Value = StatFs> {
 }
 
 fn listing() -> impl Strategy<Value = Listing> {
-    let one = (name(), kind(), ino(), any::<u64>(), option::of(entry()), any::<bool>()).prop_map(
-        |(name, kind, ino, cookie, entry, unleased)| DirEntry {
+    let one = (
+        name(),
+        kind(),
+        ino(),
+        any::<u64>(),
+        option::of(entry()),
+        any::<bool>(),
+        option::of(target()),
+    )
+        .prop_map(|(name, kind, ino, cookie, entry, unleased, target)| DirEntry {
             name,
             kind,
             ino,
             cookie,
             entry,
             unleased,
-        },
-    );
+            target,
+        });
     (vec(one, 0..4), any::<bool>()).prop_map(|(entries, end)| Listing { entries, end })
 }
 

@@ -161,6 +161,9 @@ impl NodeCache {
                 let Some(entry) = &listed.entry else { continue };
                 inner.note(now, stamp, entry.attr.ino, leases & Leases::ATTRIBUTES, |memory| {
                     memory.set_attr(&entry.attr);
+                    if let Some(target) = &listed.target {
+                        memory.set_target(entry.attr.ino, target);
+                    }
                     described.push((&listed.name, entry));
                 });
             }

@@ -475,11 +475,12 @@ fn line_up(queue: &mut VecDeque<InodeNo>, files: &HashMap<InodeNo, Box<Remembere
     }
 }
 
-/// Entries of a listing as they are remembered: without ids and attributes, which have their own place.
+/// Entries of a listing as they are remembered: without ids, attributes and targets, which have their own place.
 pub(super) fn bare(entries: &[DirEntry]) -> impl Iterator<Item = DirEntry> {
     entries.iter().map(|entry| DirEntry {
         name: entry.name.detached(),
         entry: None,
+        target: None,
         ..entry.clone()
     })
 }

@@ -126,6 +126,7 @@ fn fetch(
             cookie,
             entry: Some(entry),
             unleased: false,
+            target: None,
         }
     };
     let end = range.end == names.len();
@@ -143,7 +144,7 @@ fn attributes_of_a_listing_are_known_but_those_that_were_not_granted() {
     let listed = |number, unleased| {
         let entry = Some(entry(number, 0));
         let (name, kind) = (name(&format!("f{number}")), FileKind::Regular);
-        DirEntry { name, kind, ino: ino(number), cookie: number, entry, unleased }
+        DirEntry { name, kind, ino: ino(number), cookie: number, entry, unleased, target: None }
     };
     let listing = Listing { entries: vec![listed(10, false), listed(11, true)], end: true };
     let (stamp, mut collecting) = (node.stamp(), Some(Collecting::default()));
