@@ -251,6 +251,18 @@ def medium(directory, inputs):
         yield f"{row}, client cold", timed(f"cd {directory} && {command} >/dev/null") / files
 
 
+def links(directory, _inputs):
+    """A job starts each program through several, as /bin and /lib are."""
+    if not os.listdir(directory):
+        run(f"cd {directory} && touch f && mkdir farm && for n in $(seq 500); do ln -s ../f farm/$n; done")
+    cool(directory)
+    yield "ls -l of 500 symbolic links, client cold", timed(f"ls -l {directory}/farm >/dev/null")
+    yield "the same again", timed(f"ls -l {directory}/farm >/dev/null")
+    yield "stat through one of them", growth.each(lambda _: os.stat(f"{directory}/farm/1"), range(2000))
+    os.chroot("/mfs/n1")
+    yield "start /bin/true in the tree of the home", growth.each(lambda _: os.waitpid(os.posix_spawn("/bin/true", ["true"], {}), 0), range(100))
+
+
 def rivals(directory, _inputs):
     """Two mounts change one directory."""
     os.chdir(directory)
@@ -261,7 +273,8 @@ def rivals(directory, _inputs):
 
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
-    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals}
+    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
+    "links": links}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
