@@ -255,8 +255,10 @@ for n in range({files}):
 fn an_archive_is_unpacked_by_two_messages_for_each_file(two: &Two<'_>) {
     let quiet = Quiet::mount(two);
     let home = two.home().0;
-    home.run("mkdir -p /tmp/a/d && cd /tmp/a/d && for n in $(seq 100); do echo $n > $n; done");
-    let archive = home.run("tar -C /tmp/a -cz d | base64 -w0");
+    let archive = home.run(
+        "cd $(mktemp -d) && mkdir d && for n in $(seq 100); do echo $n > d/$n; done \
+         && tar -cz d | base64 -w0 && rm -r $PWD",
+    );
     let unpack = format!("echo {archive} | base64 -d | tar -xz");
     let mut sent = quiet.sent_by(|| drop(quiet.run(&unpack)));
     // A closing takes a message whenever tar pauses for 5 ms, which the scheduler decides.
@@ -270,7 +272,6 @@ fn an_archive_is_unpacked_by_two_messages_for_each_file(two: &Two<'_>) {
     assert!(others <= 10, "{sent:?}");
     // Contents, modes, owners and times.
     assert_eq!(quiet.run(&format!("echo {archive} | base64 -d | tar -dz 2>&1")), "");
-    home.run("rm -r /tmp/a");
 }
 
 /// The answers to changes tell what is changed.
