@@ -1,6 +1,6 @@
 //! Rules about what stands where: file heads and sizes, layers, and what only certain files may mention.
 
-use super::source::{has_word, nobody, project, sources};
+use super::source::{files, has_word, nobody, project, sources};
 
 /// Longest file, in lines before its tests.
 const LONGEST: usize = 600;
@@ -186,4 +186,25 @@ fn offenders_of(word: &str, rule: &str, allowed: impl Fn(&str) -> bool) {
     }
     nobody(rule, offenders);
     assert!(seen, "`{word}` is nowhere at all: this rule checks nothing any more");
+}
+
+/// Under `pipefail` a writer whose reader has left ends the script, without a word and only now and then.
+#[test]
+fn scripts_read_their_pipes_to_the_end() {
+    let leaves_early =
+        |line: &str| ["| head", "| grep -q", "| grep -m"].iter().any(|r| line.contains(r));
+    let mut offenders = Vec::new();
+    for (path, text) in files() {
+        if !text.starts_with("#!") || !text.contains("pipefail") {
+            continue;
+        }
+        // yes(1) has no end; who starts it has thought of that.
+        let lines =
+            text.lines().enumerate().filter(|(_, l)| leaves_early(l) && !has_word(l, "yes"));
+        offenders.extend(lines.map(|(number, line)| format!("{path}:{}: {line}", number + 1)));
+    }
+    nobody(
+        "a reader that leaves early kills its writer; use `sed -n 1p`, or plain grep:",
+        offenders,
+    );
 }
