@@ -16,7 +16,7 @@ use mfs::identity::Store;
 use mfs::membership::{Member, MemberState, View};
 use mfs::net::local::{LocalClient, LocalError, MountExport, MountState};
 use mfs::net::{MemberConnector, Transport};
-use mfs::types::{Caller, ExportId, Incarnation, KernelFeature, NodeId};
+use mfs::types::{Caller, ExportId, Incarnation, NodeId};
 use mfs::unwritten::UnwrittenFiles;
 use tokio::sync::watch;
 use tokio_stream::StreamExt;
@@ -274,8 +274,7 @@ async fn open_directly(
         Export::open_with(&as_served, &keys, node, FdBudget::of_process(), abilities)
     })
     .await??;
-    let lends = !settings.without.contains(&KernelFeature::Passthrough);
-    let local = Local::new(export, Changes::Server(server.clone()), terms, lends, unwritten);
+    let local = Local::new(export, Changes::Server(server.clone()), terms, unwritten);
     let root = Caller::root();
     let origin = Origin::of(NOBODY, &root);
     let theirs = server.root(&origin).await?;

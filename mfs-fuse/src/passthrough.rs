@@ -2,7 +2,8 @@
 //!
 //! The kernel wants all opens of an inode to use the same backing id, or none of them. So the decision is
 //! made per file system: where the first file of one is refused (it is stacked too deep, or of no use), no
-//! other is tried, and its files go through this process.
+//! other is tried, and its files go through this process. Those of which that is known beforehand never come here
+//! (`Export::is_direct`).
 //!
 //! Lock order: `Passthrough::inner` is a leaf; the ioctl under it does not sleep on I/O.
 
@@ -61,6 +62,11 @@ impl Passthrough {
         self.offered.store(offered, Relaxed);
     }
 
+    /// Whether it has.
+    pub(crate) fn is_offered(&self) -> bool {
+        self.offered.load(Relaxed)
+    }
+
     /// The backing id for one more open of the inode, whose local file is `file`; `register` gives a file
     /// to the kernel. `None`: this open, and every other of its file system, goes through this process.
     pub(crate) fn attach(
@@ -70,7 +76,7 @@ impl Passthrough {
         file: BorrowedFd<'_>,
         register: impl FnOnce(BorrowedFd<'_>) -> io::Result<BackingId>,
     ) -> Option<Arc<BackingId>> {
-        if !self.offered.load(Relaxed) {
+        if !self.is_offered() {
             return None;
         }
         let mut inner = self.inner.lock();
@@ -95,11 +101,11 @@ impl Passthrough {
             Err(error) => {
                 let mount = mount_id(file)?;
                 if inner.refused.insert(mount) {
-                    tracing::info!(
+                    tracing::warn!(
                         mount,
                         %error,
                         "the kernel does not take files of this mount as backing files; \
-                         they are read and written by mfs-fuse"
+                         their mappings here do not follow other nodes: mount with dfsa=0"
                     );
                 }
                 None

@@ -30,8 +30,7 @@ pub(crate) struct Port {
     /// Which of the threads that read requests work on.
     pub(crate) turns: Turns,
     pub(crate) passthrough: Arc<Passthrough>,
-    /// How deep file systems may be stacked below backing files: 1, or 2 where the root is an overlay; 0
-    /// where no file is given to the kernel.
+    /// How deep file systems may be stacked below backing files: 1; 0 where no file is given to the kernel.
     pub(crate) stack_depth: u32,
     /// What every open is given besides what it asks for itself: the mount's `sync`.
     pub(crate) always: OpenFlags,

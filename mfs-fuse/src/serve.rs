@@ -29,7 +29,7 @@ const FIRST_WORD: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// There is no mount, with the reason; or the kernel broke the session off.
-pub fn serve(config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result<()> {
+pub fn serve(mut config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result<()> {
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::force_capture();
         tracing::error!("a part of mfs-fuse failed, please report this: {panic}\n{backtrace}");
@@ -58,6 +58,13 @@ pub fn serve(config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result<()>
     };
     let mount = KernelMount::begin(fs.clone(), &place, runtime.handle().clone())?;
     tracing::info!(mountpoint = %config.mountpoint.display(), "mounted");
+    // Else a mapping would be a copy of which mfsd knows nothing.
+    if config.direct_access && !mount.takes_backing_files() {
+        tracing::info!(
+            "without passthrough the files of this node go through mfsd, as with dfsa=0"
+        );
+        config.direct_access = false;
+    }
     runtime.spawn(look_at_leases(fs.clone(), mount.guardian(), looks));
     runtime.spawn(reports::traffic(fs.clone(), config.runtime.clone()));
     runtime.spawn(detach_on_signal(mount.own().clone()));

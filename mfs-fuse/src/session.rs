@@ -80,6 +80,7 @@ pub struct KernelMount {
     own: OwnMount,
     readers: JoinHandle<io::Result<()>>,
     guardian: Option<Arc<Guardian>>,
+    takes_backing_files: bool,
 }
 
 /// Why there is no mount.
@@ -235,13 +236,14 @@ impl KernelMount {
             stack_depth: if place.backing_files && !sync { STACK_DEPTH } else { 0 },
             always: if sync { OpenFlags::SYNC | OpenFlags::DSYNC } else { OpenFlags::empty() },
         };
-        let fs = Arc::clone(&port.fs);
-        Self::of(port, place, |Notifying { device, own, kept }| {
+        let (fs, passthrough) = (Arc::clone(&port.fs), Arc::clone(&port.passthrough));
+        let mount = Self::of(port, place, |Notifying { device, own, kept }| {
             fs.serve_names(Arc::new(KernelNames { own: own.clone() }));
             let inodes = Arc::clone(&fs.inodes);
             let pages = KernelPages { device, own, inodes, kept };
             fs.cache.pages.serve(Box::new(pages));
-        })
+        })?;
+        Ok(Self { takes_backing_files: passthrough.is_offered(), ..mount })
     }
 
     /// Mounts any file system; its panics are contained.
@@ -281,7 +283,12 @@ impl KernelMount {
             .spawn(move || session.run())
             .map_err(MountError::Threads)
             .map_err(detach)?;
-        Ok(Self { own, readers, guardian })
+        Ok(Self { own, readers, guardian, takes_backing_files: false })
+    }
+
+    /// Whether the kernel may be given local files: they were wanted, it has passthrough (Linux 6.9), and the mount is not `sync`.
+    pub const fn takes_backing_files(&self) -> bool {
+        self.takes_backing_files
     }
 
     /// Who drops what is kept when this process cannot, if it could be started.

@@ -22,6 +22,8 @@ pub struct Abilities {
     pub fanotify: bool,
     /// Leases of fcntl(2): local writers wait for who reads without asking. Missing: nobody does.
     pub leases: bool,
+    /// Mounts of this node may give its files to the kernel. Each finds out by itself whether that takes them.
+    pub passthrough: bool,
 }
 
 /// Whether the kernel gives them (proc(5)).
@@ -31,13 +33,14 @@ const LEASES_ENABLE: &str = "/proc/sys/fs/leases-enable";
 
 impl Abilities {
     /// Everything there is.
-    pub const ALL: Self = Self { handles: true, openat2: true, fanotify: true, leases: true };
+    pub const ALL: Self =
+        Self { handles: true, openat2: true, fanotify: true, leases: true, passthrough: true };
 
     /// Tries each on this kernel.
     pub fn probe() -> Self {
         let Ok(root) = rustix::fs::open("/", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
         else {
-            return Self { handles: false, openat2: false, fanotify: false, leases: false };
+            return Self::ALL.without(&KernelFeature::ALL);
         };
         let openat2 = rustix::fs::openat2(
             &root,
@@ -59,7 +62,7 @@ impl Abilities {
             Err(error) => error.raw_os_error() != Some(libc::ENOSYS),
         };
         let leases = std::fs::read_to_string(LEASES_ENABLE).is_ok_and(|on| on.trim() == "1");
-        Self { handles, openat2, fanotify: watch::is_possible(&root), leases }
+        Self { handles, openat2, fanotify: watch::is_possible(&root), leases, passthrough: true }
     }
 
     /// The same without these, as a kernel has it that lacks them.
@@ -70,6 +73,7 @@ impl Abilities {
             openat2: self.openat2 && !features.contains(&KernelFeature::Openat2),
             fanotify: self.fanotify && !features.contains(&KernelFeature::Fanotify),
             leases: self.leases && !features.contains(&KernelFeature::FileLeases),
+            passthrough: self.passthrough && !features.contains(&KernelFeature::Passthrough),
         }
     }
 
@@ -87,6 +91,9 @@ impl Abilities {
         }
         if !self.leases {
             missing.push(KernelFeature::FileLeases);
+        }
+        if !self.passthrough {
+            missing.push(KernelFeature::Passthrough);
         }
         missing
     }

@@ -296,6 +296,18 @@ impl Export {
         matches!(self.tree.seal.unseal(file), Ok(FileRef::Handle(..) | FileRef::Barred(_)))
     }
 
+    /// Whether a mount of this node may use a file without mfsd (dfsa=1). Only if the kernel takes it as a backing file: else a
+    /// mapping would be a copy of which mfsd knows nothing. Those of overlays it does not take. Goes by the id alone, so that
+    /// both say the same.
+    pub fn is_direct(&self, file: &FileId) -> bool {
+        self.tree.abilities.passthrough
+            && match self.tree.seal.unseal(file) {
+                Ok(FileRef::Handle(_, handle)) => !handle.is_of_overlay(),
+                Ok(FileRef::Barred(_)) => true,
+                Ok(FileRef::Pinned { .. } | FileRef::Root) | Err(_) => false,
+            }
+    }
+
     /// What tells the ids of this export from others, also when it is closed.
     pub fn seal(&self) -> Arc<Seal> {
         Arc::clone(&self.tree.seal)

@@ -24,6 +24,9 @@ pub struct KernelHandle {
     pub(super) bytes: SmallVec<[u8; 32]>,
 }
 
+/// The types of the handles of overlays (fs/overlayfs/overlayfs.h, OVL_FILEID_V0 and OVL_FILEID_V1).
+const OF_OVERLAYS: [i32; 2] = [0xfb, 0xf8];
+
 /// A handle may name the file only to tell it from others, not to open it (AT_HANDLE_FID, Linux 6.5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HandleUse {
@@ -58,6 +61,11 @@ impl KernelHandle {
     /// One that the kernel has shown elsewhere, as in `/proc/PID/fdinfo`: `handle_type` and `f_handle`.
     pub fn new(kind: i32, bytes: &[u8]) -> Self {
         Self { kind, bytes: SmallVec::from_slice(bytes) }
+    }
+
+    /// Whether it is of a file of an overlay.
+    pub(super) fn is_of_overlay(&self) -> bool {
+        OF_OVERLAYS.contains(&self.kind)
     }
 
     /// Longest handle, bytes (MAX_HANDLE_SZ).

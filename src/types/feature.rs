@@ -59,7 +59,7 @@ impl KernelFeature {
             Self::FileLeases => {
                 "file leases: other nodes ask each time they open or read one of its files"
             }
-            Self::Passthrough => "FUSE passthrough: dfsa=1 reads and writes through mfs-fuse",
+            Self::Passthrough => "FUSE passthrough: dfsa=1 reads and writes through mfsd",
         }
     }
 }

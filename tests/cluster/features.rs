@@ -18,7 +18,7 @@ fn each_feature_can_be_missing() {
         ("openat2", "recognised only after"),
         ("fanotify", "remember nothing of its files"),
         ("file-leases", "ask each time they open or read"),
-        ("passthrough", "reads and writes through mfs-fuse"),
+        ("passthrough", "reads and writes through mfsd"),
     ] {
         let lends = ["openat2", "fanotify", "file-leases"].contains(&without);
         n1.run(&format!(

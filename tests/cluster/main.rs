@@ -27,4 +27,5 @@ mod recalls;
 mod remembered;
 mod slow_node;
 mod two_places;
+mod unpassed;
 mod unwritten;

@@ -41,6 +41,8 @@ pub(super) enum Pair {
     Direct,
     /// Another node's mount, and n3's own with dfsa=0.
     Served,
+    /// As `Direct`, on an overlay: the kernel takes no backing files there.
+    Stacked,
     /// Another node's mount, and processes of n3 beside all mounts.
     Local,
     /// As `Local`, where names and attributes are seen at once (`local = "strict"`).
@@ -59,6 +61,7 @@ pub(super) struct Stage {
     alone: OnceLock<Set>,
     mfs_only: OnceLock<Set>,
     strict: OnceLock<Set>,
+    stacked: OnceLock<Set>,
 }
 
 #[derive(Debug)]
@@ -98,15 +101,22 @@ impl Pair {
         Self::Remotes,
         Self::Direct,
         Self::Served,
+        Self::Stacked,
         Self::Local,
         Self::Strict,
         Self::LaterRemotes,
         Self::LaterDirect,
     ];
-    pub(super) const BETWEEN_MOUNTS: &'static [Self] =
-        &[Self::Remotes, Self::Direct, Self::Served, Self::LaterRemotes, Self::LaterDirect];
+    pub(super) const BETWEEN_MOUNTS: &'static [Self] = &[
+        Self::Remotes,
+        Self::Direct,
+        Self::Served,
+        Self::Stacked,
+        Self::LaterRemotes,
+        Self::LaterDirect,
+    ];
     /// All that is done to the file mfsd does.
-    pub(super) const THROUGH_MFSD: &'static [Self] = &[Self::Remotes, Self::Served];
+    pub(super) const THROUGH_MFSD: &'static [Self] = &[Self::Remotes, Self::Served, Self::Stacked];
     pub(super) const LATER: &'static [Self] = &[Self::LaterRemotes, Self::LaterDirect];
     pub(super) const LOCAL: &'static [Self] = &[Self::Local, Self::Strict];
     pub(super) const REMOTE: &'static [Self] = &[Self::Remotes];
@@ -117,6 +127,7 @@ impl Pair {
             Self::Remotes => "remotes",
             Self::Direct => "direct",
             Self::Served => "served",
+            Self::Stacked => "stacked",
             Self::Local => "local",
             Self::Strict => "strict",
             Self::LaterRemotes => "later-remotes",
@@ -130,12 +141,12 @@ impl Pair {
         let late = match self {
             Self::Local => Late::All,
             Self::Direct | Self::LaterDirect | Self::Strict => Late::Mappings,
-            Self::Remotes | Self::Served | Self::LaterRemotes => Late::Never,
+            Self::Remotes | Self::Served | Self::Stacked | Self::LaterRemotes => Late::Never,
         };
         let remote = Side { node: 1, way: "/mfs/n3/data", late };
         let (node, way) = match self {
             Self::Remotes | Self::LaterRemotes => (2, "/mfs/n3/data"),
-            Self::Direct | Self::LaterDirect => (3, "/mfs/n3/data"),
+            Self::Direct | Self::Stacked | Self::LaterDirect => (3, "/mfs/n3/data"),
             Self::Served => (3, "/mfs0/n3/data"),
             Self::Local | Self::Strict => (3, "/data"),
         };
@@ -153,7 +164,7 @@ impl Pair {
 impl Stage {
     /// Prints what daemons and mounts have warned of: a case may fail for what another one has caused.
     pub(super) fn print_warnings(&self) {
-        let sets = [&self.usual, &self.alone, &self.mfs_only, &self.strict];
+        let sets = [&self.usual, &self.alone, &self.mfs_only, &self.strict, &self.stacked];
         for set in sets.into_iter().filter_map(OnceLock::get) {
             for node in (1..=3).map(|number| set.cluster.node(number)) {
                 let line =
@@ -176,6 +187,12 @@ impl Stage {
             Pair::Strict => self.strict.get_or_init(|| {
                 let cluster = nodes.up();
                 cluster.node(3).configure("[export]\nlocal = \"strict\"");
+                Set::of(cluster)
+            }),
+            Pair::Stacked => self.stacked.get_or_init(|| {
+                let cluster = nodes.up();
+                // The root of a node is an overlay.
+                cluster.node(3).run("umount -l /data && test $(stat -f -c %T /data) = overlayfs");
                 Set::of(cluster)
             }),
             _ if alone => self.alone.get_or_init(|| Set::of(nodes.up())),

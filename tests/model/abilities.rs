@@ -9,7 +9,13 @@ use crate::lab::{Lab, needs_root, open_export};
 pub(crate) const LESS: [Abilities; 3] = [
     Abilities { handles: false, ..Abilities::ALL },
     Abilities { openat2: false, ..Abilities::ALL },
-    Abilities { handles: false, openat2: false, fanotify: false, leases: false },
+    Abilities {
+        handles: false,
+        openat2: false,
+        fanotify: false,
+        leases: false,
+        passthrough: false,
+    },
 ];
 
 #[test]

@@ -27,11 +27,17 @@ impl MountedFs {
     ) -> Result<((Attr, Believed), Opened), Errno> {
         let origin = request.origin();
         let in_magic = self.subject(parent)? == Subject::Magic;
-        let place = if in_magic {
+        let mut place = if in_magic {
             self.node_root(&origin, self.magic_home()?).await?
         } else {
             self.place(&origin, parent, Errno::Perm).await?
         };
+        if let Backing::Local(local) = &place.backing
+            && local.only_looks_at(&place.file)
+            && let Some(at_server) = place.backing.at_server()
+        {
+            place.backing = at_server;
+        }
         let open = place.backing.new_open();
         let call = op::Create {
             parent: place.file.clone(),

@@ -94,7 +94,9 @@ impl Local {
         origin: &Origin<'_>,
         operation: Operation,
     ) -> Result<Answered<Outcome>, Operation> {
-        if Touched::by(&operation).is_none() {
+        let is_left =
+            |touched: Touched<'_>| touched.files.iter().any(|file| self.only_looks_at(file));
+        if Touched::by(&operation).is_none_or(is_left) {
             return Err(operation);
         }
         let Some((changes, cache)) = self.direct.inner.lock().consent.clone() else {

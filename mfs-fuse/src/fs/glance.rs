@@ -121,7 +121,7 @@ impl MountedFs {
             _ => cache.root().map(|(_, home)| home),
         };
         // The usual way lists the directory then.
-        if let Some(home) = home.filter(|_| self.nodes.local(node).is_some()) {
+        if let Some(home) = home.filter(|_| self.own(&subject).is_some()) {
             if cache.is_walked(since_boot(), home) {
                 cache.missed(since_boot(), home, Missed::hasten);
             }
@@ -219,14 +219,10 @@ impl MountedFs {
     /// Whether programs may just be reading a file of this node without the mount, so that its time of access may be
     /// another one than is remembered.
     pub(super) fn is_read_past(&self, attr: &Attr) -> bool {
-        let of_this_node = || match self.inodes.find(attr.ino) {
-            Some(Subject::File { node, .. }) => self.nodes.local(node).is_some(),
-            _ => false,
-        };
         attr.kind == FileKind::Regular
             && is_due(attr)
             && self.handles.is_open(attr.ino)
-            && of_this_node()
+            && self.is_used_directly(attr.ino)
     }
 
     /// A descriptor of a file of this node is closed, through which it may have been read without the mount. What is remembered
@@ -242,7 +238,7 @@ impl MountedFs {
         }
     }
 
-    /// A file of this node, and the way to it.
+    /// A file of this node that can be had directly, and the way to it.
     fn own(&self, subject: &Subject) -> Option<(NodeId, Arc<Local>, FileId)> {
         let (Subject::File { node, .. } | Subject::NodeRoot(node)) = subject else { return None };
         let local = self.nodes.local(*node)?;
@@ -250,6 +246,7 @@ impl MountedFs {
             Subject::File { file, .. } => file.clone(),
             _ => local.root_id()?.clone(),
         };
-        Some((*node, local, file))
+        let is_served = matches!(subject, Subject::NodeRoot(_)) || local.serves(&file);
+        is_served.then_some((*node, local, file))
     }
 }

@@ -168,7 +168,7 @@ impl MountedFs {
         (home, is_new): (InodeNo, bool),
         attr: Attr,
     ) -> (Attr, Believed) {
-        if self.nodes.local(node).is_some() || !is_new {
+        if !is_new || self.is_used_directly(attr.ino) {
             return (attr, Believed::NOTHING);
         }
         let cache = self.cache.node(node);

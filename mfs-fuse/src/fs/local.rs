@@ -5,6 +5,9 @@
 //! file that is open for writing is open there, too, so that nobody remembers what is written past it; and so is
 //! a program that runs, so that nobody writes it. Locks of jobs are taken there (`server_locks`).
 //!
+//! Files that the kernel would not take as backing files are not used here at all (`Export::is_direct`), but as those of
+//! another node.
+//!
 //! Lock order: `Local::noted` is a leaf.
 
 use std::collections::HashMap;
@@ -41,8 +44,6 @@ pub struct Local {
     root: OnceLock<FileId>,
     changes: Changes,
     terms: Terms,
-    /// Whether open files may be given to the kernel.
-    lends: bool,
     /// The files of which other nodes have written more than this one knows: mfsd asks them for it.
     unwritten: Option<UnwrittenFiles>,
     /// What is changed without mfsd.
@@ -95,13 +96,11 @@ impl LocalOpen {
 impl Local {
     /// Direct access to `export`, its changes made as `changes` says.
     ///
-    /// `lends`: open files may be given to the kernel as backing files. `unwritten`: what mfsd has yet to ask other
-    /// nodes for.
+    /// `unwritten`: what mfsd has yet to ask other nodes for.
     pub fn new(
         export: Export,
         changes: Changes,
         terms: Terms,
-        lends: bool,
         unwritten: Option<UnwrittenFiles>,
     ) -> Arc<Self> {
         // The one session of this process: it may take all that the budget has.
@@ -116,7 +115,6 @@ impl Local {
             root: OnceLock::new(),
             changes,
             terms,
-            lends,
             unwritten,
             direct: Arc::default(),
         })
@@ -212,12 +210,21 @@ impl Local {
         }
     }
 
-    /// Whether this file can be had directly: mfsd must mean the same by its id, since changes go there.
+    /// Whether this file can be had directly. The root is looked at so in any case, if mfsd means the same by its id: the way to
+    /// file systems that are mounted there must not wait for mfsd.
     pub fn serves(&self, file: &FileId) -> bool {
         match self.changes {
-            Changes::Server(_) => self.export.is_known_elsewhere(file),
+            Changes::Server(_) => {
+                self.export.is_direct(file)
+                    || (self.root_id() == Some(file) && self.export.is_known_elsewhere(file))
+            }
             Changes::Direct => true,
         }
+    }
+
+    /// Whether this is a root that is only looked at directly: mfsd changes it, and has open what is made there.
+    pub(super) fn only_looks_at(&self, file: &FileId) -> bool {
+        self.root_id() == Some(file) && !self.export.is_direct(file)
     }
 
     /// The way to mfsd, for files that cannot be had directly.
@@ -277,7 +284,7 @@ impl Local {
         }
     }
 
-    /// Entries that only this process knows by their ids, or that others may have written, are looked up when they are
+    /// Entries that cannot be had directly, or that others may have written, are looked up when they are
     /// wanted.
     fn without_strangers(&self, mut listing: Listing, look: Option<Look>) -> Listing {
         for entry in &mut listing.entries {
@@ -311,9 +318,9 @@ impl Local {
         OpenId::new(self.last_open.fetch_add(1, Relaxed) + 1).unwrap_or(OpenId::FIRST)
     }
 
-    /// The open file, to be given to the kernel; `None` where that is not wanted.
+    /// The open file, to be given to the kernel.
     pub fn find(&self, open: OpenId) -> Option<LocalOpen> {
-        self.opens.find(open).filter(|_| self.lends).map(LocalOpen)
+        self.opens.find(open).map(LocalOpen)
     }
 
     /// Lets go of mounts below the tree that nothing has used for so long.
@@ -332,7 +339,7 @@ impl Local {
         if outcome.as_ref().is_ok_and(|seen| self.was_unwritten(look, seen)) {
             return None;
         }
-        // What mfsd does not know by the same id takes the usual way.
+        // What cannot be had directly takes the usual way.
         if let Ok(Outcome::Entry(entry)) = &outcome
             && !self.serves(&entry.file)
         {
@@ -344,7 +351,7 @@ impl Local {
 
     /// Opens a file for reading, to be given to the kernel, without waiting; see [`Export::open_at_once`].
     pub fn open_at_once(&self, caller: &Caller, open: &op::Open) -> Option<LocalOpen> {
-        if !self.lends || !self.export.open_at_once(caller, open, &*self.opens) {
+        if !self.export.open_at_once(caller, open, &*self.opens) {
             return None;
         }
         MOUNT_DIRECT_OPERATIONS.count(&Operation::Open(open.clone()));

@@ -132,7 +132,7 @@ impl Node {
             .await
             .with_context(|| config.place_of("export.path"))?;
         served.inherit(daemon.take_inherited());
-        let without = parts::goes_without(&served, &config.without);
+        let without = parts::goes_without(&served);
         let credentials = Credentials::new(identity)?;
         let instance = Instance::begin()?;
         let runtime = &daemon.runtime;

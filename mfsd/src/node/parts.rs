@@ -73,12 +73,12 @@ pub(super) async fn open_export(
 const PASSTHROUGH_SINCE: (u32, u32) = (6, 9);
 
 /// Kernel features that this node does without: missing, or switched off by the configuration.
-pub(super) fn goes_without(export: &Export, off: &[KernelFeature]) -> Vec<KernelFeature> {
+pub(super) fn goes_without(export: &Export) -> Vec<KernelFeature> {
     let mut without = export.abilities().missing();
     let uname = rustix::system::uname();
     let missing = kernel_version(&uname.release().to_string_lossy())
         .is_some_and(|version| version < PASSTHROUGH_SINCE);
-    if missing || off.contains(&KernelFeature::Passthrough) {
+    if missing && export.abilities().passthrough {
         without.push(KernelFeature::Passthrough);
     }
     without

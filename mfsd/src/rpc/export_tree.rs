@@ -256,6 +256,10 @@ impl Tree for ExportTree {
         open.appends()
     }
 
+    fn is_direct(&self, file: &FileId) -> bool {
+        self.export.is_direct(file)
+    }
+
     fn is_read_only(&self, directory: &FileId) -> bool {
         self.export.is_read_only(directory)
     }

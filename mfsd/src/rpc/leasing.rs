@@ -273,7 +273,7 @@ impl<T: Tree> Dispatch<T> {
         }
         let open = session.opens.lock().find(open)?;
         let (file, ino) = T::file_of(&open);
-        if !T::covers(&telling.watched, ino) {
+        if !T::covers(&telling.watched, ino) || self.is_used_past(session, file) {
             return None;
         }
         let take = || {
@@ -499,6 +499,14 @@ impl<T: Tree> Dispatch<T> {
         {
             telling.changed.push(moved.attr);
         }
+    }
+
+    /// Whether a session's client may use the data of a file, or of those in a directory, past this daemon.
+    pub(super) fn is_used_past(&self, session: &Session<T>, file: &FileId) -> bool {
+        // Direct mounts of earlier builds have no HANDLES, and use overlays, too.
+        let asks_for_it = || session.has(features::HANDLES) && !self.tree.is_direct(file);
+        let asks = || !session.has(features::DIRECT) || asks_for_it();
+        session.owner.local && !(session.remembers.load(Ordering::Acquire) && asks())
     }
 
     /// After an open through which data may be written unseen: it is a change until it is released.

@@ -210,6 +210,11 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// Whether every write through an open goes to the end of the file.
     fn appends(open: &Self::Open) -> bool;
 
+    /// Whether a mount of this node with dfsa=1 uses a file, or those of a directory, by itself.
+    fn is_direct(&self, _file: &FileId) -> bool {
+        true
+    }
+
     /// Whether nothing may be changed in a directory by who has come to it by this id.
     fn is_read_only(&self, _directory: &FileId) -> bool {
         false

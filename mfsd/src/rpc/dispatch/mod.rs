@@ -24,7 +24,7 @@ use mfs::types::op::{Create, GetAttr, Open, Operation, Outcome, SetLock};
 use mfs::types::{
     Caller, Epoch, Errno, InodeNo, Leases, NodeId, OpenFlags, OpenId, RequestId, Verifier,
 };
-use mfs::wire::{Failure, ProtocolCode, Refusal, Request, features};
+use mfs::wire::{Failure, ProtocolCode, Refusal, Request};
 
 use self::batches::Batches;
 use self::entering::enter;
@@ -340,10 +340,12 @@ impl<T: Tree> Job<T> {
 
     /// What it changes and tells.
     fn effects(&self) -> Effects<'_> {
-        // A mount of this node that remembers files asks this daemon for everything.
-        let asks =
-            self.session.remembers.load(Ordering::Acquire) && !self.session.has(features::DIRECT);
-        let past = self.session.owner.local && !asks;
+        let past = match &self.operation {
+            Operation::Open(Open { file, .. }) | Operation::Create(Create { parent: file, .. }) => {
+                self.dispatch.is_used_past(&self.session, file)
+            }
+            _ => false,
+        };
         let mut effects = Effects::of(&self.operation, past);
         // Who has just used the directory or the file would soon ask for that lease.
         effects.may_be_deferred &= !self.has_waited;
