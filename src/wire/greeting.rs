@@ -130,7 +130,7 @@ pub mod features {
     /// The client has its kernel follow the names of directories while it holds their places.
     pub const PLACES: u64 = 1 << 8;
     /// The client uses the data of its node's own files without this daemon, and remembers names and attributes alone. With
-    /// [`HANDLES`] it asks for the data of those that are not `Export::is_direct`, as of another node's.
+    /// [`HANDLES`] it asks for the data of those that are not `Export::is_direct`, and remembers it, as of another node's.
     pub const DIRECT: u64 = 1 << 9;
     /// The client asks for small files to be closed at once that it may open by itself.
     pub const BRIEF: u64 = 1 << 10;

@@ -81,7 +81,8 @@ impl MountedFs {
         let (runs, cache, now) =
             (flags.contains(OpenFlags::EXECUTE), self.cache.node(place.node), since_boot());
         let opens_here = |attr: &Attr| {
-            OpenFlags::HARMLESS.contains(flags - OpenFlags::EXECUTE)
+            matches!(place.backing, Backing::Remote(_))
+                && OpenFlags::HARMLESS.contains(flags - OpenFlags::EXECUTE)
                 && self.handles.has_room(place.node, place.home)
                 && (is_allowed(attr, request.asker, runs)
                     || is_entitled(attr, &request.caller, runs, cache.trusts(0)))

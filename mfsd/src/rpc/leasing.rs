@@ -298,8 +298,9 @@ impl<T: Tree> Dispatch<T> {
             return None;
         }
         let open = session.opens.lock().find(open)?;
-        let (_, ino) = T::file_of(&open);
-        if T::appends(&open) || !self.coherence.may_keep_back(ino, session.id) {
+        let (file, ino) = T::file_of(&open);
+        let is_kept = !T::appends(&open) && !self.is_used_past(session, file);
+        if !is_kept || !self.coherence.may_keep_back(ino, session.id) {
             return None;
         }
         // What the client is told: with a later one it would seem to know only what was before its lease.

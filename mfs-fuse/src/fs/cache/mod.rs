@@ -70,20 +70,6 @@ const LIMIT: usize = 128 << 20;
 const FILE_BYTES: usize = 1 << 10;
 const LEAST: usize = 16 << 20;
 
-/// What goes with leases on the names and attributes of a node whose files are used directly, and on reading those that cannot be.
-const OF_OWN_NODE: u64 = features::LEASES
-    | features::LENGTHS
-    | features::HANDLES
-    | features::CONTENTS
-    | features::LISTING_PARTS
-    | features::SETTLES
-    | features::CHANGES
-    | features::PLACES
-    | features::DIRECT
-    | features::LISTS
-    | features::SYNCS
-    | features::UNDEFERRED;
-
 /// How often it is looked how much room there is for those.
 const ROOM_LOOK: Duration = Duration::from_secs(2);
 
@@ -231,11 +217,9 @@ impl Cache {
 
 impl LeaseKeeper for Cache {
     fn features(&self, node: NodeId) -> u64 {
-        if *self.direct.read() == Some(node) {
-            OF_OWN_NODE
-        } else {
-            features::REMEMBERING | features::DEFERS | features::UNDEFERRED
-        }
+        let is_direct = *self.direct.read() == Some(node);
+        let way = if is_direct { features::DIRECT } else { features::DEFERS };
+        features::REMEMBERING | features::UNDEFERRED | way
     }
 
     fn began(&self, node: NodeId, session: &SessionLeases) {

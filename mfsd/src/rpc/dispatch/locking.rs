@@ -27,7 +27,10 @@ impl<T: Tree> Dispatch<T> {
         let open = session.opens.lock().find(open)?;
         let (file, ino) = T::file_of(&open);
         let writes = T::opened_for(&open).0.writes() && !T::appends(&open);
-        if !writes || !self.coherence.may_keep_back(ino, session.id) {
+        if !writes
+            || self.is_used_past(session, file)
+            || !self.coherence.may_keep_back(ino, session.id)
+        {
             return None;
         }
         let reading = self.coherence.begin_reading();
