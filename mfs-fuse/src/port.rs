@@ -17,7 +17,7 @@ use crate::fs::handle_map::{Fh, Leaving};
 use crate::fs::process::Asker;
 use crate::fs::turns::Turns;
 use crate::fs::{
-    AttributedPage, Believed, MountedFs, Opened, OpenedDirectory, Page, Request, WriteWay,
+    AttributedPage, Believed, MountedFs, Named, Opened, OpenedDirectory, Page, Request, WriteWay,
 };
 use crate::passthrough::{OpenReply, Passthrough};
 use crate::reply::{self, AttrReply, Reply};
@@ -143,8 +143,19 @@ impl Port {
         }
         if self.fs.lists_old(ino, None) && asker.may_be_listing() {
             return self.answer("getattr", reply, move |fs| async move {
+                fs.end_absences(asker, ino).await?;
                 fs.drop_listing(ino).await;
                 fs.getattr(&Request::of(asker), ino, None).await
+            });
+        }
+        if self.fs.has_old_absences(ino) {
+            return self.answer("getattr", reply, move |fs| async move {
+                fs.end_absences(asker, ino).await?;
+                if let Some(known) = fs.attr_at_once(asker, ino) {
+                    return Ok(known);
+                }
+                let attr = fs.getattr_anew(&Request::of(asker), ino, open).await;
+                fs.unless_missed(asker, ino, attr).map(|attr| (attr, reply::TTL))
             });
         }
         match self.fs.attr_at_once(asker, ino) {
@@ -197,12 +208,12 @@ impl Port {
         &self,
         (asker, parent): (Asker, InodeNo),
         name: Result<FileName, Errno>,
-        reply: impl Reply<(Attr, Believed)>,
+        reply: impl Reply<Named>,
     ) {
         if let Some(first) = self.fs.before_lookup(asker, parent, name.as_ref().ok()) {
             return self.answer("lookup", reply, move |fs| async move {
                 first.await;
-                fs.lookup(&Request::of(asker), parent, name?).await
+                find(&fs, (asker, parent), name?).await
             });
         }
         let known = name.as_ref().ok().filter(|_| !self.fs.has_missed(asker));
@@ -211,18 +222,22 @@ impl Port {
                 priming.await;
                 let name = name?;
                 match fs.entry_at_once(asker, parent, &name) {
-                    Some(known) => known,
-                    None => fs.lookup(&Request::of(asker), parent, name).await,
+                    Some(known) => fs.named(parent, &name, known),
+                    None => find(&fs, (asker, parent), name).await,
                 }
             });
         }
-        if let Some(known) = known.and_then(|name| self.fs.entry_at_once(asker, parent, name)) {
+        if let Some(name) = known
+            && let Some(known) = self.fs.entry_at_once(asker, parent, name)
+        {
             let known = known.inspect(|found| self.fs.has_looked_up(parent, found));
-            return Self::answer_known("lookup", reply, known);
+            return Self::answer_known("lookup", reply, self.fs.named(parent, name, known));
         }
-        self.answer("lookup", reply, move |fs| async move {
-            fs.lookup(&Request::of(asker), parent, name?).await
-        });
+        self.answer(
+            "lookup",
+            reply,
+            move |fs| async move { find(&fs, (asker, parent), name?).await },
+        );
     }
 
     /// Lists a directory, at once as far as it is remembered.
@@ -422,4 +437,14 @@ impl Port {
     pub(crate) fn open_reply<R>(&self, reply: R) -> OpenReply<R> {
         OpenReply { reply, passthrough: self.passthrough.clone() }
     }
+}
+
+/// Looks a name up in the usual way.
+async fn find(
+    fs: &Arc<MountedFs>,
+    (asker, parent): (Asker, InodeNo),
+    name: FileName,
+) -> Result<Named, Errno> {
+    let found = fs.lookup(&Request::of(asker), parent, name.clone()).await;
+    fs.named(parent, &name, found)
 }

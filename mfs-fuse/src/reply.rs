@@ -12,13 +12,32 @@ use mfs::types::{Attr, Errno, FileKind, InodeNo, LockOwner, SetTime, StatFs, Tim
 use crate::fs::handle_map::Fh;
 use crate::fs::inode_map::InodeMap;
 use crate::fs::process::Asker;
-use crate::fs::{AttributedPage, Believed, OpenedDirectory, Page, PrimingPage};
+use crate::fs::{AttributedPage, Believed, Named, OpenedDirectory, Page, PrimingPage};
 
 /// How long the kernel may believe an answer of which no lease says that it stays true, not at all.
 pub(crate) const TTL: Duration = Duration::ZERO;
 
 /// Numbers are made from handles with their generation, so a number is never used for another file.
 pub(crate) const GENERATION: Generation = Generation(0);
+
+/// The number 0 says that a name is missing; the kernel looks at nothing else of it (fs/fuse/dir.c, `fuse_lookup_name`).
+const NO_FILE: FileAttr = FileAttr {
+    ino: INodeNo(0),
+    size: 0,
+    blocks: 0,
+    atime: SystemTime::UNIX_EPOCH,
+    mtime: SystemTime::UNIX_EPOCH,
+    ctime: SystemTime::UNIX_EPOCH,
+    crtime: SystemTime::UNIX_EPOCH,
+    kind: FileType::RegularFile,
+    perm: 0,
+    nlink: 0,
+    uid: 0,
+    gid: 0,
+    rdev: 0,
+    blksize: 0,
+    flags: 0,
+};
 
 /// A place for one answer of the kind `T`; if it is dropped unused, fuser answers EIO.
 pub(crate) trait Reply<T>: Send + 'static {
@@ -73,6 +92,10 @@ replies! {
     fuser::ReplyEmpty, (), |self, _done| self.ok();
     fuser::ReplyEntry, (Attr, Believed), |self, known| {
         self.entry_with_ttls(&known.1.attr, &known.1.name, &file_attr(&known.0), GENERATION);
+    };
+    fuser::ReplyEntry, Named, |self, named| match named {
+        Named::Found(attr, believed) => self.succeed((attr, believed)),
+        Named::Absent(time) => self.entry_with_ttls(&TTL, &time, &NO_FILE, GENERATION),
     };
     fuser::ReplyData, Bytes, |self, data| self.data(&data);
     fuser::ReplyWrite, u32, |self, size| self.written(size);

@@ -263,6 +263,35 @@ def links(directory, _inputs):
     yield "start /bin/true in the tree of the home", growth.each(lambda _: os.waitpid(os.posix_spawn("/bin/true", ["true"], {}), 0), range(100))
 
 
+def searches(directory, _inputs):
+    """Names that are looked for along a path of directories, which nobody has changed for a while."""
+    places = [f"{directory}/{number}" for number in range(12)]
+    if not os.listdir(directory):
+        run(["mkdir", *places])
+        run(f"cd {directory}/0 && git init -q && mkdir $(seq 300) && for n in $(seq 300); do touch -d yesterday $n/f; done && git add .")
+    time.sleep(1.5)
+    compiler = f"echo '#include <bits/stdc++.h>' | g++ -E -x c++ - {' '.join(f'-I{place}' for place in places)} >/dev/null"
+    for row in ["g++ -E with 12 directories of headers", "the same again"]:
+        yield row, timed(compiler)
+    yield "start env true with them in both search paths", timed(
+        f"export PATH={':'.join(places)}:$PATH LD_LIBRARY_PATH={':'.join(places)}; for n in $(seq 50); do env true; done") / 50
+    status = f"git -C {places[0]} status -s >/dev/null"
+    run(status)
+    yield "git status of 300 directories, warm", timed(status)
+    yield "make and remove a file in each of them", growth.each(lambda n: (os.close(growth.create(f"{places[0]}/{n}/g")), os.unlink(f"{places[0]}/{n}/g")), range(1, 301))
+
+
+def overlay(directory, inputs):
+    """Files that the kernel does not take for passthrough: the root of a laboratory's node is an overlay."""
+    directory = directory.replace("/data/", "/var/tmp/")
+    os.makedirs(directory, exist_ok=True)
+    yield from small(directory, inputs)
+    yield "write 1 MiB in blocks of 4 KiB", timed(f"dd if=/dev/zero of={directory}/f bs=4k count=2048") / 8
+    for row in ["read it so", "read that again"]:
+        yield row, timed(f"dd if={directory}/f of=/dev/null bs=4k") / 8
+    os.unlink(f"{directory}/f")
+
+
 def rivals(directory, _inputs):
     """Two mounts change one directory."""
     os.chdir(directory)
@@ -274,7 +303,7 @@ def rivals(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links}
+    "links": links, "searches": searches, "overlay": overlay}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -2,6 +2,7 @@
 //!
 //! Every test has a laboratory of its own, real processes and a real network; none is decided by a time.
 
+mod absences;
 mod addresses;
 mod configuration;
 mod crashes;

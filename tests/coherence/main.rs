@@ -10,6 +10,7 @@
 // Cases are functions of this suite's own harness, which clippy does not know for tests.
 #![allow(clippy::unwrap_used)]
 
+mod absences;
 mod access;
 mod actor;
 mod appends;
@@ -55,6 +56,7 @@ use stage::{Case, Pair, Stage};
 
 /// All cases, by what they are about.
 const ALL: &[(&str, &[Case])] = &[
+    ("absences", absences::CASES),
     ("appends", appends::CASES),
     ("attributes", attributes::CASES),
     ("data", data::CASES),

@@ -18,7 +18,7 @@ use super::{MountedFs, Request};
 
 /// How long who asks waits at most until the kernel has taken note that a name leads elsewhere. That waits itself for
 /// whoever changes the directory through the mount, perhaps for who asks.
-const PATIENCE: Duration = Duration::from_millis(50);
+pub(super) const PATIENCE: Duration = Duration::from_millis(50);
 
 // === impl MountedFs ===
 

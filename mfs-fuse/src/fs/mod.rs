@@ -9,6 +9,7 @@
 //! none across an `.await`. `WriteBehind::files` is held while `cache` is asked, and before all of its locks; `Unmade::state` before all these.
 //! `KeptListings` comes before `InodeMap::inner` and the locks of `cache`.
 
+mod absent;
 mod acl;
 mod ahead;
 mod attributed;
@@ -76,6 +77,7 @@ use mfs::clock::since_boot;
 use mfs::types::op::{self, Entry};
 use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, NodeId, Timestamp};
 
+pub use self::absent::Named;
 pub use self::attributed::AttributedPage;
 pub use self::backing::Terms;
 pub use self::io::{Keeps, Opened, WriteWay};

@@ -95,6 +95,9 @@ const MAKES: [i64; 6] = [
 ];
 const REMOVES: [i64; 3] = [libc::SYS_unlink, libc::SYS_unlinkat, libc::SYS_rmdir];
 
+/// Those that list a directory. The last two are the same for programs of 32 bits.
+const LISTS: [i64; 4] = [libc::SYS_getdents, libc::SYS_getdents64, 141, 220];
+
 // === impl Asker ===
 
 impl Asker {
@@ -208,9 +211,12 @@ impl Asker {
 
     /// Whether the thread is in getdents(2). `true` also where it cannot be read.
     pub fn may_be_listing(self) -> bool {
-        // The last two are the same for programs of 32 bits.
-        const LISTS: [i64; 4] = [libc::SYS_getdents, libc::SYS_getdents64, 141, 220];
         self.tid == 0 || self.system_call().is_none_or(|(call, _)| LISTS.contains(&call))
+    }
+
+    /// The same, but `false` where it cannot be read.
+    pub fn is_listing(self) -> bool {
+        self.tid != 0 && self.system_call().is_some_and(|(call, _)| LISTS.contains(&call))
     }
 
     /// Whether the thread only wants to be told attributes, by stat(2) and its like; all else that has the kernel ask

@@ -1,6 +1,7 @@
 //! `Cache`: what this mount remembers of the nodes' files while it holds leases on it.
 //!
-//! The kernel may believe attributes while they are leased (`lent`), and names for a while (`names`). What is remembered is kept by the file's number at its home, which is one whatever way it is reached.
+//! The kernel may believe attributes while they are leased (`lent`), and names for a while (`names`), also missing ones (`absences`).
+//! What is remembered is kept by the file's number at its home, which is one whatever way it is reached.
 //!
 //! Not here: which requests are answered from it (`fs::known`), and file data, which the kernel keeps
 //! (`fs::pages`).
@@ -8,6 +9,7 @@
 //! Lock order: `Cache::nodes`, then `Cache::returns`, before `NodeCache::inner`; both are leaves for everything else, as is
 //! `Cache::room`, and none is held across an `.await`.
 
+mod absences;
 mod answers;
 mod change;
 mod contents;
@@ -46,6 +48,7 @@ use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
 use mfs::types::{InodeNo, Leases, NodeId};
 use mfs::wire::{Leased, MAX_LEASED, Recall, features};
 
+pub(super) use self::absences::OldAbsences;
 pub use self::change::Changing;
 pub use self::deferred::Deferred;
 use self::handles::HandleRecall;
@@ -171,6 +174,7 @@ impl Cache {
             let mut inner = node.inner.lock();
             inner.memory.shrink();
             inner.names.shrink(now);
+            inner.absences.shrink();
             inner.lent.shrink();
         }
     }

@@ -22,16 +22,16 @@ use super::node::{Inner, NodeCache};
 use super::squashed::Permission;
 
 /// How long the kernel may believe a name, if its lease lasts as long.
-const LONGEST: Duration = Duration::from_secs(5);
+pub(super) const LONGEST: Duration = Duration::from_secs(5);
 
 /// How long after a listing its names may be used, as by xargs(1). Those that run out before are given anew with it.
 const SOON: Duration = Duration::from_secs(2);
 
 /// The kernel counts from when the thread that has asked goes on, which may be later.
-const LATE: Duration = Duration::from_secs(5);
+pub(super) const LATE: Duration = Duration::from_secs(5);
 
 /// Of so many files those are forgotten that are looked up again anyway.
-const MANY: usize = 1_024;
+pub(super) const MANY: usize = 1_024;
 
 /// How long after it was told of a name the kernel has taken note of that for sure, unless the machine is very busy.
 const TAKEN: Duration = Duration::from_secs(1);

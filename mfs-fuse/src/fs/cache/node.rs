@@ -13,6 +13,7 @@ use mfs::types::op::{DirEntry, Entry};
 use mfs::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo, Leases, XattrName};
 use mfs::wire::{MAX_OPENED, features};
 
+use super::absences::Absences;
 use super::deferred::KeptNames;
 use super::directory::Name;
 use super::followed::{Followed, MOMENT};
@@ -62,6 +63,7 @@ pub(super) struct Inner {
     pub(super) memory: Memory,
     pub(super) lent: Lent,
     pub(super) names: Names,
+    pub(super) absences: Absences,
     followed: Followed,
     pub(super) trusts_root: bool,
     /// Whether leases of attributes come with those of places.
@@ -351,7 +353,8 @@ impl NodeCache {
         }
         let attr = inner.memory.attr(ino)?;
         inner.lent.add(ino, number);
-        let left = inner.holder.left(now);
+        let asks = inner.absences.are_old(now, &inner.holder, number);
+        let left = if asks { Duration::ZERO } else { inner.holder.left(now) };
         drop(inner);
         self.used.store(true, Relaxed);
         Some((attr, left))

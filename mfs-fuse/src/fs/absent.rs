@@ -1,0 +1,96 @@
+//! Names that the kernel misses without asking (`cache::absences`), as compilers, linkers and shells do along their search paths.
+//!
+//! When they may be there by now, the first question for the attributes of their directory is answered after the kernel was told
+//! of each. For that it locks the directory (fs/fuse/dir.c, `fuse_reverse_inval_entry`), which who asks may have done himself. So
+//! after a moment he is answered ESTALE, lets go of it, and looks his path up once more (fs/namei.c, LOOKUP_REVAL). Who has just
+//! had that answer waits for as long as the kernel may believe them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mfs::clock::since_boot;
+use mfs::types::{Attr, Errno, FileName, InodeNo};
+
+use super::cache::{OldAbsences, Reached};
+use super::found::PATIENCE;
+use super::inode_map::Subject;
+use super::process::Asker;
+use super::write_behind::unless_killed;
+use super::{Believed, MountedFs};
+
+/// What the kernel is told of a name.
+#[derive(Debug)]
+pub enum Named {
+    /// It leads to this.
+    Found(Attr, Believed),
+    /// It is missing, and for so long the kernel need not ask again.
+    Absent(Duration),
+}
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// What the kernel is about to be told of a name, by what was found.
+    ///
+    /// # Errors
+    /// That of `found`, unless the kernel may remember it.
+    pub fn named(
+        &self,
+        parent: InodeNo,
+        name: &FileName,
+        found: Result<(Attr, Believed), Errno>,
+    ) -> Result<Named, Errno> {
+        match found {
+            Ok((attr, believed)) => Ok(Named::Found(attr, believed)),
+            Err(Errno::NoEnt) => self.let_miss(parent, name).map(Named::Absent).ok_or(Errno::NoEnt),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Not in the root of a node, whose attributes are told without waiting for it.
+    fn let_miss(&self, parent: InodeNo, name: &FileName) -> Option<Duration> {
+        let Subject::File { node, file, home } = self.inodes.find(parent)? else { return None };
+        let (now, directory) = ((since_boot(), Self::now()), Reached { home, file: &file });
+        let time = self.cache.node(node).let_miss(now, (parent, directory), name);
+        (!time.is_zero()).then_some(time)
+    }
+
+    /// Whether the kernel may miss a name in a directory that is there.
+    pub fn has_old_absences(&self, ino: InodeNo) -> bool {
+        let Some(Subject::File { node, .. }) = self.inodes.find(ino) else { return false };
+        self.cache.node(node).has_old_absences(since_boot(), ino)
+    }
+
+    /// Sees to it that it does not for who asks for the attributes of the directory.
+    ///
+    /// # Errors
+    /// ESTALE if he is to look his path up once more; EINTR if he is killed.
+    pub async fn end_absences(&self, asker: Asker, ino: InodeNo) -> Result<(), Errno> {
+        let Some(Subject::File { node, .. }) = self.inodes.find(ino) else { return Ok(()) };
+        let cache = self.cache.node(node);
+        let Some(OldAbsences { task, mut done, until }) = cache.old_absences(since_boot(), ino)
+        else {
+            return Ok(());
+        };
+        if let Some((names, doing)) = task {
+            let pages = Arc::clone(&self.cache.pages);
+            tokio::task::spawn_blocking(move || {
+                pages.expire(&names.into_iter().map(|name| (ino, name)).collect::<Vec<_>>());
+                cache.end_absences(ino);
+                drop(doing);
+            });
+        }
+        // These use no names, and the directory is locked for them.
+        if asker.is_listing() || asker.is_own() {
+            return Ok(());
+        }
+        if tokio::time::timeout(PATIENCE, done.changed()).await.is_ok() || !asker.goes_by_path() {
+            return Ok(());
+        }
+        if !self.has_missed(asker) {
+            return self.unless_missed(asker, ino, Err(Errno::Stale));
+        }
+        let over = tokio::time::timeout_at(until.into(), done.changed());
+        unless_killed(asker, over).await.map(drop)
+    }
+}

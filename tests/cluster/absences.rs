@@ -1,0 +1,64 @@
+//! Names that the kernel misses without asking.
+//!
+//! Not here: that each way to make one is seen (`coherence absences::`).
+
+use std::time::Duration;
+
+use mfs_tests::{Cluster, Node, Setup, eventually};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Looks for twenty names fifty times.
+const SEARCH: &str = "python3 -I -c \"import os
+assert not any(os.path.exists(f'/mfs/n1/data/d/{n % 20}') for n in range(1000))\"";
+
+fn count(node: Node<'_>, metric: &str) -> u64 {
+    node.mount_figures()[metric].as_u64().unwrap_or(0)
+}
+
+/// Searches until the kernel of a node does that by itself.
+fn search(node: Node<'_>) {
+    eventually("the kernel misses the names by itself", LONG, || {
+        let before = count(node, "mfs_mount_requests_total");
+        node.run(SEARCH);
+        count(node, "mfs_mount_requests_total") - before < 100
+    });
+}
+
+fn with_directory(nodes: u32) -> Cluster {
+    let cluster = Setup::nodes(nodes).up();
+    cluster.node(1).run("mkdir /data/d");
+    cluster
+}
+
+#[test]
+fn a_search_in_a_quiet_directory_is_repeated_without_requests() {
+    let cluster = with_directory(2);
+    for number in [1, 2] {
+        search(cluster.node(number));
+    }
+}
+
+/// n2 cannot tell its kernel: a program there keeps the directory locked, and waits for n3.
+#[test]
+fn who_looks_into_a_locked_directory_waits_and_finds_what_has_come() {
+    let cluster = with_directory(3);
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    search(n3);
+    search(n2);
+    n3.stop();
+    let beside = |line| n2.command("sh").args(["-c", line]).spawn().expect("mfs lab exec starts");
+    let mut maker = beside("mkdir /mfs/n1/data/d/made");
+    let is_waiting = || n1.daemon_figures()["mfs_server_changes_waiting"].as_u64() > Some(0);
+    eventually("the change waits", LONG, is_waiting);
+    n1.run("touch /data/d/7");
+    let mut looker = beside(
+        "python3 -I -c \"import os, threading
+threading.Timer(0.5, lambda: open('/run/has-looked', 'w')).start()
+os.stat('/mfs/n1/data/d/7')\"",
+    );
+    eventually("it has looked", LONG, || n2.path("/run/has-looked").exists());
+    n3.start();
+    assert!(looker.wait().expect("it is a child").success());
+    assert!(maker.wait().expect("it is a child").success());
+}

@@ -1,0 +1,61 @@
+//! Names that the kernel misses without asking, in directories that nobody has changed for a second.
+
+use rustix::io::Errno;
+
+use super::actor::Actor;
+use super::stage::{Two, cases};
+
+cases! {
+    EVERYWHERE:
+        a_name_that_was_missed_is_there_however_it_has_come,
+        a_name_that_was_missed_is_there_while_its_directory_is_changed_here;
+}
+
+/// Makes directories, and has `b` miss `x` in each.
+fn missed_in(two: &Two<'_>, directories: &[String]) {
+    two.maker().shell(&format!("mkdir {} && sleep 1.1", directories.join(" ")));
+    for directory in directories.iter().chain(directories) {
+        two.b.sees(Ok(()), |b| b.list(directory).map(drop));
+        assert_eq!(two.b.access(&format!("{directory}/x")), Err(Errno::NOENT));
+    }
+}
+
+fn a_name_that_was_missed_is_there_however_it_has_come(two: &Two<'_>) {
+    let ways: [fn(&Actor, &str) -> Result<(), Errno>; 5] = [
+        |a, name| a.put(name, b""),
+        |a, name| a.mkdir(name),
+        |a, name| a.symlink("../f", name),
+        |a, name| a.link("f", name),
+        |a, name| a.rename("g", name),
+    ];
+    two.given("f", b"");
+    two.given("g", b"");
+    let directories: Vec<_> = (0..=ways.len()).map(|number| number.to_string()).collect();
+    missed_in(two, &directories);
+    for (directory, make) in directories.iter().zip(ways) {
+        let name = format!("{directory}/x");
+        two.a.sees(Ok(()), |a| a.access("f"));
+        make(&two.a, &name).unwrap();
+        two.b.sees(Ok(()), |b| b.access(&name));
+    }
+    // No path leads through the directory that one stands in.
+    two.b.chdir("5").unwrap();
+    two.a.put("5/x", b"").unwrap();
+    two.b.sees(Ok(()), |b| b.access("./x"));
+}
+
+/// Who makes a name keeps the directory locked, and the kernel cannot be told meanwhile.
+fn a_name_that_was_missed_is_there_while_its_directory_is_changed_here(two: &Two<'_>) {
+    let directories: Vec<_> = (0..20).map(|number| number.to_string()).collect();
+    missed_in(two, &directories);
+    let beside = two.beside_b();
+    for directory in &directories {
+        let name = format!("{directory}/x");
+        let finds = |a: &Actor| {
+            a.put(&name, b"").unwrap();
+            beside.sees(Ok(()), |beside| beside.access(&name));
+        };
+        let changes = |b: &Actor| (0..3).try_for_each(|n| b.mkdir(&format!("{directory}/{n}")));
+        assert_eq!(two.together(finds, changes), ((), Ok(())));
+    }
+}
