@@ -11,6 +11,9 @@ cases! {
         a_name_that_was_missed_is_there_while_its_directory_is_changed_here;
 }
 
+/// A way to make a name.
+type Make = fn(&Actor, &str) -> Result<(), Errno>;
+
 /// Makes directories, and has `b` miss `x` in each.
 fn missed_in(two: &Two<'_>, directories: &[String]) {
     two.maker().shell(&format!("mkdir {} && sleep 1.1", directories.join(" ")));
@@ -21,7 +24,7 @@ fn missed_in(two: &Two<'_>, directories: &[String]) {
 }
 
 fn a_name_that_was_missed_is_there_however_it_has_come(two: &Two<'_>) {
-    let ways: [fn(&Actor, &str) -> Result<(), Errno>; 5] = [
+    let ways: [Make; 5] = [
         |a, name| a.put(name, b""),
         |a, name| a.mkdir(name),
         |a, name| a.symlink("../f", name),

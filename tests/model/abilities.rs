@@ -23,7 +23,7 @@ fn this_kernel_has_what_the_tests_rest_on() {
     needs_root();
     assert_eq!(Abilities::probe(), Abilities::ALL);
     assert!(Abilities::probe().missing().is_empty());
-    assert_eq!(LESS[2].missing().len(), 4);
+    assert_eq!(LESS[2].missing().len(), 5);
 }
 
 #[test]
