@@ -263,7 +263,7 @@ impl MountedFs {
             return false;
         }
         let cache = self.cache.node(node);
-        let Some(at) = cache.believed(since_boot(), file).into_iter().next() else { return false };
+        let Some(at) = cache.believed(file).into_iter().next() else { return false };
         if !cache.is_listing_due(at.home) {
             return false;
         }

@@ -150,7 +150,7 @@ impl MountedFs {
         else {
             return false;
         };
-        self.cache.node(node).is_found(since_boot(), (parent, home), &name)
+        self.cache.node(node).is_found((parent, home), &name)
     }
 
     /// Counts a lookup of what a listing has. The kernel may not take a directory from another place just now; it says

@@ -100,7 +100,7 @@ impl MountedFs {
     pub(super) async fn unname(&self, ino: InodeNo) {
         let Some(Subject::File { node, home, .. }) = self.inodes.find(ino) else { return };
         let cache = self.cache.node(node);
-        let names = cache.believed(since_boot(), home);
+        let names = cache.believed(home);
         if !names.is_empty() {
             self.expire(&cache, home, names).await;
         }

@@ -180,7 +180,7 @@ impl MountedFs {
             }
             // What is remembered is looked at for its time of access alone, which no listing would spare.
             if cache.attr_if_held(now, home).is_none()
-                && let Some(at) = cache.believed(now, home).first()
+                && let Some(at) = cache.believed(home).first()
             {
                 // The usual way lists the directory then.
                 if cache.is_listing_due(at.home) {

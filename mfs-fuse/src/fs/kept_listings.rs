@@ -125,7 +125,7 @@ impl MountedFs {
                 .iter()
                 .find(|entry| matches!(entry.kind, FileKind::Regular | FileKind::Directory));
             let cache = self.cache.node(open.node);
-            first.is_none_or(|first| cache.is_found(since_boot(), (ino, open.home), &first.name))
+            first.is_none_or(|first| cache.is_found((ino, open.home), &first.name))
         });
         let directory = directories.entry(ino).or_default();
         let is_worth = match directory.kept {

@@ -309,7 +309,7 @@ impl MountedFs {
     /// Forgets about as much as the kernel has, and frees the room of it. May take a second.
     pub(crate) fn shrink(&self) {
         self.inodes.shrink();
-        self.cache.shrink(since_boot(), self.inodes.count());
+        self.cache.shrink(self.inodes.count());
     }
 
     /// Any open of the file, through which an unlinked file can still be reached, and the way that it is known to.

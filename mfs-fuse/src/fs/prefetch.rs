@@ -90,7 +90,7 @@ impl MountedFs {
             FileKind::Directory => Some(ino),
             // Its home had no lease for this one, as when it is out of descriptors: the next would come in vain.
             _ if cache.reading(now, home).is_none() => None,
-            _ => cache.believed(now, home).first().map(|at| at.parent),
+            _ => cache.believed(home).first().map(|at| at.parent),
         };
         let Some(listed) = directory.and_then(|ino| self.remembered(reader.asker, ino)) else {
             return;

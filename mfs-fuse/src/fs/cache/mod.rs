@@ -42,7 +42,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mfs::client::{LeaseKeeper, Returns, SessionLeases};
-use mfs::clock::since_boot;
+use mfs::clock::{self, since_boot};
 use mfs::sync::{Mutex, RwLock};
 use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
 use mfs::types::{InodeNo, Leases, NodeId};
@@ -167,13 +167,13 @@ impl Cache {
     }
 
     /// Remembers no more than goes with so many files that the kernel knows, and frees the room of the rest.
-    pub(super) fn shrink(&self, now: Duration, files: usize) {
+    pub(super) fn shrink(&self, files: usize) {
         let nodes: Vec<_> = self.nodes.read().values().cloned().collect();
         evict_beyond(&nodes, files.saturating_mul(FILE_BYTES).max(LEAST));
         for node in nodes {
             let mut inner = node.inner.lock();
             inner.memory.shrink();
-            inner.names.shrink(now);
+            inner.names.shrink(clock::now());
             inner.absences.shrink();
             inner.lent.shrink();
         }

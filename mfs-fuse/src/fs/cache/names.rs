@@ -10,8 +10,9 @@
 //! Of a symbolic link it asks for the target instead, each time that it follows one (`caps`).
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use mfs::clock;
 use mfs::lease::{Holder, Stamp};
 use mfs::types::{FileName, InodeNo, Leases};
 use smallvec::SmallVec;
@@ -62,7 +63,8 @@ struct Believed {
     since: Duration,
     /// When the name was known to be true, under the lease of the file's attributes.
     stamp: Stamp,
-    until: Duration,
+    /// By the monotonic clock: the kernel does not count while the machine sleeps, as leases do.
+    until: Instant,
 }
 
 // === impl NamedAt ===
@@ -78,23 +80,23 @@ impl NamedAt {
 
 impl Names {
     /// The names by which the kernel may find a file.
-    pub(super) fn of(&self, now: Duration, file: InodeNo) -> impl Iterator<Item = &NamedAt> {
+    pub(super) fn of(&self, now: Instant, file: InodeNo) -> impl Iterator<Item = &NamedAt> {
         let names = self.files.get(&file).into_iter().flatten();
         names.filter(move |name| name.until > now).map(|name| &name.at)
     }
 
     /// Frees the room of those that are over.
-    pub(super) fn shrink(&mut self, now: Duration) {
+    pub(super) fn shrink(&mut self, now: Instant) {
         self.sort_out(now);
         self.files.shrink_to_fit();
     }
 
-    fn sort_out(&mut self, now: Duration) {
+    fn sort_out(&mut self, now: Instant) {
         self.files.retain(|_, names| names.iter().any(|name| name.until > now));
         self.room = 2 * self.files.len();
     }
 
-    fn add(&mut self, now: Duration, file: InodeNo, believed: Believed) {
+    fn add(&mut self, now: Instant, file: InodeNo, believed: Believed) {
         if self.files.len() >= self.room.max(MANY) {
             self.sort_out(now);
         }
@@ -135,7 +137,8 @@ impl NodeCache {
             return Duration::ZERO;
         }
         let (time, stamp) = (holder.left(now).min(LONGEST), holder.stamp());
-        names.add(now, file, Believed { at, since: now, stamp, until: now + time + LATE });
+        let awake = clock::now();
+        names.add(awake, file, Believed { at, since: now, stamp, until: awake + time + LATE });
         time
     }
 
@@ -150,7 +153,8 @@ impl NodeCache {
         let mut inner = self.inner.lock();
         let Inner { holder, memory, names, .. } = &mut *inner;
         let Some(names) = names.files.get_mut(&file) else { return Vec::new() };
-        names.retain(|name| name.until > now);
+        let awake = clock::now();
+        names.retain(|name| name.until > awake);
         let is_leased = holder.holds(now, file, Leases::ATTRIBUTES);
         let mut doubts = Vec::new();
         for name in names.iter_mut().filter(|name| name.since >= since) {
@@ -167,8 +171,8 @@ impl NodeCache {
     }
 
     /// The names by which the kernel may find a file.
-    pub(in crate::fs) fn believed(&self, now: Duration, file: InodeNo) -> Vec<NamedAt> {
-        self.inner.lock().names.of(now, file).cloned().collect()
+    pub(in crate::fs) fn believed(&self, file: InodeNo) -> Vec<NamedAt> {
+        self.inner.lock().names.of(clock::now(), file).cloned().collect()
     }
 
     /// The home has said that a name in a directory leads to the file, to a request of `stamp` that was answered with this
@@ -195,15 +199,15 @@ impl NodeCache {
     /// Whether the kernel finds something by this name without asking, and will for a while.
     pub(in crate::fs) fn is_found(
         &self,
-        now: Duration,
         (parent, home): (InodeNo, InodeNo),
         name: &FileName,
     ) -> bool {
         let mut inner = self.inner.lock();
         let Inner { memory, names, .. } = &mut *inner;
         let Some(Name::File(_, file)) = memory.name(home, name) else { return false };
+        let soon = clock::now() + SOON + LATE;
         let is_found = |known: &Believed| {
-            known.at.parent == parent && known.at.name == *name && known.until > now + SOON + LATE
+            known.at.parent == parent && known.at.name == *name && known.until > soon
         };
         names.files.get(&file).is_some_and(|names| names.iter().any(is_found))
     }
@@ -249,30 +253,31 @@ mod tests {
         NamedAt { parent: ino(2), home: ino(3), name: FileName::parse(name.as_bytes()).unwrap() }
     }
 
-    fn believed(name: &'static str, since: Duration) -> Believed {
+    fn believed(name: &'static str, now: Instant) -> Believed {
         let stamp = Holder::default().stamp();
-        Believed { at: at(name), since, stamp, until: since + SECOND }
+        Believed { at: at(name), since: SECOND, stamp, until: now + SECOND }
     }
 
     #[test]
     fn a_file_is_found_by_the_names_it_was_given_last() {
         let (mut names, file) = (Names::default(), InodeNo::new(7).unwrap());
+        let now = clock::now();
         for name in ["f", "g", "f"] {
-            names.add(SECOND, file, believed(name, SECOND));
+            names.add(now, file, believed(name, now));
         }
         let of = |names: &Names, now| names.of(now, file).cloned().collect::<Vec<_>>();
-        assert_eq!(of(&names, SECOND), [at("g"), at("f")]);
+        assert_eq!(of(&names, now), [at("g"), at("f")]);
         names.renamed(file, (at("g").home, &at("g").name), Some(&at("h")));
         names.renamed(file, (at("f").home, &at("f").name), None);
-        assert_eq!(of(&names, SECOND), [at("h")]);
-        assert_eq!(of(&names, 2 * SECOND), []);
+        assert_eq!(of(&names, now), [at("h")]);
+        assert_eq!(of(&names, now + SECOND), []);
     }
 
     #[test]
     fn what_is_over_takes_no_room() {
-        let mut names = Names::default();
+        let (mut names, begin) = (Names::default(), clock::now());
         for number in 1..=10 * MANY as u64 {
-            let now = SECOND * u32::try_from(number).unwrap();
+            let now = begin + SECOND * u32::try_from(number).unwrap();
             names.add(now, InodeNo::new(number).unwrap(), believed("f", now));
         }
         assert!(names.files.len() <= MANY);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::client::SessionLeases;
+use mfs::clock;
 use mfs::lease::{Holder, OwnChange, Stamp, Touch};
 use mfs::sync::Mutex;
 use mfs::types::op::{DirEntry, Entry};
@@ -215,7 +216,7 @@ impl NodeCache {
                 inner.memory.drop_under(*ino, *leases);
                 if leases.contains(Leases::ATTRIBUTES) {
                     lent.push((*ino, inner.lent.take(*ino)));
-                    named.extend(inner.names.of(now, *ino).map(|at| (*ino, at.clone())));
+                    named.extend(inner.names.of(clock::now(), *ino).map(|at| (*ino, at.clone())));
                 }
                 if leases.contains(Leases::HANDLE) {
                     inner.sweep.lose(now, *ino);

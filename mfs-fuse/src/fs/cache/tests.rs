@@ -499,6 +499,16 @@ fn root_that_is_not_trusted_finds_what_anybody_may() {
 }
 
 #[test]
+fn names_that_the_kernel_believes_are_doubted_after_the_machine_has_slept() {
+    let node = node(true);
+    look_up(&node, "a", Ok(entry(2, 7)));
+    let named = NamedAt { parent: ino(1), home: ino(1), name: name("a") };
+    assert!(!node.let_find(NOW, ino(2), named.clone()).is_zero());
+    assert_eq!(node.doubts(NOW, ino(2), Duration::ZERO), []);
+    assert_eq!(node.doubts(NOW + Duration::from_secs(3_600), ino(2), Duration::ZERO), [named]);
+}
+
+#[test]
 fn a_node_that_is_met_between_two_looks_has_its_room_at_once() {
     let cache = super::Cache::default();
     cache.room.lock().0 = 4 << 30;

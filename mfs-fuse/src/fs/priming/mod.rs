@@ -97,7 +97,7 @@ impl MountedFs {
             let is_lacking = |entry: &&DirEntry| {
                 entry.kind == FileKind::Regular
                     && entry.name != name
-                    && !cache.is_found(since_boot(), (parent, home), &entry.name)
+                    && !cache.is_found((parent, home), &entry.name)
             };
             let names = listing[range].iter().filter(is_lacking).map(|entry| entry.name.clone());
             fs.have_listed(Batch { parent, uid: asker.uid, names: names.collect() });
