@@ -237,12 +237,18 @@ impl KernelMount {
             always: if sync { OpenFlags::SYNC | OpenFlags::DSYNC } else { OpenFlags::empty() },
         };
         let (fs, passthrough) = (Arc::clone(&port.fs), Arc::clone(&port.passthrough));
+        let mut notices = None;
         let mount = Self::of(port, place, |Notifying { device, own, kept }| {
+            notices = device.try_clone().ok();
             fs.serve_names(Arc::new(KernelNames { own: own.clone() }));
             let inodes = Arc::clone(&fs.inodes);
             let pages = KernelPages { device, own, inodes, kept };
             fs.cache.pages.serve(Box::new(pages));
         })?;
+        fs.probe_absences(|name| {
+            let _ = mount.own.look_for(name.as_os()); // it is missing
+            notices.is_some_and(|device| notice::expire(&device, InodeNo::ROOT, name).is_ok())
+        });
         Ok(Self { takes_backing_files: passthrough.is_offered(), ..mount })
     }
 

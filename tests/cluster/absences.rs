@@ -62,3 +62,20 @@ os.stat('/mfs/n1/data/d/7')\"",
     assert!(looker.wait().expect("it is a child").success());
     assert!(maker.wait().expect("it is a child").success());
 }
+
+/// setxattr(2) locks a directory before the kernel asks for its attributes.
+#[test]
+fn who_has_locked_a_directory_himself_is_not_refused() {
+    let cluster = with_directory(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("mkdir /data/d/a /data/d/b /data/d/c && sleep 1.1");
+    let program = "import os
+os.chdir('/mfs/n1/data/d')
+assert not any(os.path.exists(name + '/x') for name in 'abcabc')
+print('begun', flush=True)
+input()
+for name in 'abc': os.setxattr(name, 'user.mark', b'')
+print(all(os.path.exists(name + '/x') for name in 'abc'))";
+    let make = || drop(n1.run("cd /mfs/n1/data/d && touch a/x b/x c/x"));
+    assert_eq!(n2.run_paused(program, &[], make), "True");
+}

@@ -1,22 +1,25 @@
 //! Names that the kernel misses without asking (`cache::absences`), as compilers, linkers and shells do along their search paths.
 //!
 //! When they may be there by now, the first question for the attributes of their directory is answered after the kernel was told
-//! of each. For that it locks the directory (fs/fuse/dir.c, `fuse_reverse_inval_entry`), which who asks may have done himself. So
-//! after a moment he is answered ESTALE, lets go of it, and looks his path up once more (fs/namei.c, LOOKUP_REVAL). Who has just
-//! had that answer waits for as long as the kernel may believe them.
+//! of each. For that it locks the directory (fs/fuse/dir.c, `fuse_reverse_inval_entry`), which who asks may have done himself. He
+//! waits as long as it is known that he has not. Else he is answered ESTALE after a moment, lets go of it, and looks his path up
+//! once more (fs/namei.c, LOOKUP_REVAL).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use mfs::clock::since_boot;
+use mfs::clock::{self, since_boot};
 use mfs::types::{Attr, Errno, FileName, InodeNo};
 
 use super::cache::{OldAbsences, Reached};
 use super::found::PATIENCE;
 use super::inode_map::Subject;
 use super::process::Asker;
-use super::write_behind::unless_killed;
 use super::{Believed, MountedFs};
+
+/// A name at the top that no node can have, and for how long the kernel may miss it.
+const PROBE: (&[u8], Duration) = (b"is this missing?", Duration::from_secs(10));
 
 /// What the kernel is told of a name.
 #[derive(Debug)]
@@ -30,6 +33,18 @@ pub enum Named {
 // === impl MountedFs ===
 
 impl MountedFs {
+    /// Finds out whether the kernel may miss names at all. `expires` has it look for this one at the top, and says whether it can
+    /// then be told of it. Linux 6.19 to 7.1 answer ENOENT and go on missing it, unless they have commit c12bbaf7c2d1.
+    pub fn probe_absences(&self, expires: impl FnOnce(&FileName) -> bool) {
+        let expires = FileName::parse(PROBE.0).is_ok_and(|name| expires(&name));
+        if !expires {
+            tracing::info!(
+                "the kernel cannot take back missing names; it asks for each every time"
+            );
+        }
+        self.expires_absences.store(expires, Relaxed);
+    }
+
     /// What the kernel is about to be told of a name, by what was found.
     ///
     /// # Errors
@@ -49,6 +64,9 @@ impl MountedFs {
 
     /// Not in the root of a node, whose attributes are told without waiting for it.
     fn let_miss(&self, parent: InodeNo, name: &FileName) -> Option<Duration> {
+        if !self.expires_absences.load(Relaxed) {
+            return (parent == InodeNo::ROOT && name.as_bytes() == PROBE.0).then_some(PROBE.1);
+        }
         let Subject::File { node, file, home } = self.inodes.find(parent)? else { return None };
         let (now, directory) = ((since_boot(), Self::now()), Reached { home, file: &file });
         let time = self.cache.node(node).let_miss(now, (parent, directory), name);
@@ -84,13 +102,18 @@ impl MountedFs {
         if asker.is_listing() || asker.is_own() {
             return Ok(());
         }
-        if tokio::time::timeout(PATIENCE, done.changed()).await.is_ok() || !asker.goes_by_path() {
-            return Ok(());
+        while tokio::time::timeout(PATIENCE, done.changed()).await.is_err() && clock::now() < until
+        {
+            if asker.is_killed() {
+                return Err(Errno::Intr);
+            }
+            if !self.cache.pages.locked.has(ino) && !asker.shares_directory() {
+                // A second ESTALE would go to the program.
+                let tries_again = asker.goes_by_path() && !self.has_missed(asker);
+                let answer = if tries_again { Err(Errno::Stale) } else { Ok(()) };
+                return self.unless_missed(asker, ino, answer);
+            }
         }
-        if !self.has_missed(asker) {
-            return self.unless_missed(asker, ino, Err(Errno::Stale));
-        }
-        let over = tokio::time::timeout_at(until.into(), done.changed());
-        unless_killed(asker, over).await.map(drop)
+        Ok(())
     }
 }

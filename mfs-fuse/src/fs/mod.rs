@@ -71,6 +71,7 @@ mod write_back;
 pub mod write_behind;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
@@ -129,6 +130,8 @@ pub struct MountedFs {
     backlog: Backlog,
     selections: Selections,
     misses: Misses,
+    /// The kernel can be told that a name is not missing any more.
+    expires_absences: AtomicBool,
     forgotten: Forgotten,
     openings: Openings,
     unmade: UnmadeFiles,
@@ -216,6 +219,7 @@ impl MountedFs {
             backlog: Backlog::default(),
             selections: Selections::default(),
             misses: Misses::default(),
+            expires_absences: AtomicBool::new(false),
             forgotten: Forgotten::default(),
             openings: Openings::default(),
             unmade: UnmadeFiles::default(),

@@ -7,6 +7,7 @@
 
 mod sys;
 
+use std::ffi::OsStr;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
@@ -112,6 +113,14 @@ impl OwnMount {
             while listing.next().transpose()?.is_some() {}
             Ok(())
         })
+    }
+
+    /// Has the kernel look for a name at the top of the mount.
+    ///
+    /// # Errors
+    /// Those of beginning a thread, and of stat(2).
+    pub(crate) fn look_for(&self, name: &OsStr) -> io::Result<()> {
+        apart(&mut drop, || std::fs::symlink_metadata(self.mountpoint.join(name)).map(drop))
     }
 
     fn open_as(&self, ino: InodeNo, how: OFlags) -> io::Result<OwnedFd> {

@@ -46,6 +46,11 @@ impl Locked {
         LockedHold(self, directory)
     }
 
+    /// Whether a directory is.
+    pub fn has(&self, directory: InodeNo) -> bool {
+        self.directories.borrow().contains_key(&directory)
+    }
+
     /// The room for one more thread to be left waiting, if there is any.
     pub(super) fn room(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.left).try_acquire_owned().ok()
