@@ -4,6 +4,7 @@
 
 mod absences;
 mod addresses;
+mod after_pause;
 mod configuration;
 mod crashes;
 mod crowd;

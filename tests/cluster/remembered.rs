@@ -247,24 +247,6 @@ fn what_processes_of_its_home_read_too_is_kept_by_all_who_map_it() {
     }
 }
 
-/// A session that is not used ends after a minute or two, and to read the own node's files takes none.
-#[test]
-fn the_own_nodes_files_are_remembered_again_after_a_pause() {
-    let cluster = Setup::nodes(1).up();
-    let n1 = cluster.node(1);
-    n1.run("mkdir /data/d && touch /data/d/f");
-    let has_session =
-        || n1.daemon_figures()["mfs_server_sessions"].as_u64().is_some_and(|count| count > 0);
-    eventually("the mount has a session", LONG, has_session);
-    eventually("the session ends", 4 * LONG, || n1.run("sleep 2").is_empty() && !has_session());
-    let asked = || n1.mount_figures()["mfs_mount_requests_total"].as_u64().expect("a count");
-    eventually("the kernel finds the file by itself", LONG, || {
-        let before = asked();
-        n1.run("cd /mfs/n1/data/d && stat -c %s $(yes f | head -n 1000)");
-        asked() - before < 500
-    });
-}
-
 /// So a cluster is unless it was founded with `--trust-root`.
 #[test]
 fn where_root_is_nobody_as_much_is_remembered_and_root_gains_nothing() {
