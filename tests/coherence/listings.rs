@@ -88,9 +88,9 @@ fn nothing_of_a_half_read_stream_comes_back_after_it_was_rewound(two: &Two<'_>) 
 }
 
 fn a_rewound_stream_shows_what_its_reader_has_removed(two: &Two<'_>) {
-    two.a.mkdir("d").unwrap();
+    two.maker().mkdir("d").unwrap();
     let mut left = BTreeSet::from_iter(names(3));
-    left.iter().for_each(|name| two.a.put(&format!("d/{name}"), b"").unwrap());
+    left.iter().for_each(|name| two.given(&format!("d/{name}"), b""));
     let stream = two.b.open("d", O_RDONLY | O_DIRECTORY).unwrap();
     while !left.is_empty() {
         assert_eq!(BTreeSet::from_iter(two.b.entries(stream).unwrap()), left);
