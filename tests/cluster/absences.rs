@@ -13,7 +13,7 @@ const SEARCH: &str = "python3 -I -c \"import os
 assert not any(os.path.exists(f'/mfs/n1/data/d/{n % 20}') for n in range(1000))\"";
 
 fn count(node: Node<'_>, metric: &str) -> u64 {
-    node.mount_figures()[metric].as_u64().unwrap_or(0)
+    node.mount_figures()[metric].as_u64().expect("a count")
 }
 
 /// Searches until the kernel of a node does that by itself.
