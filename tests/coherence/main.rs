@@ -2,7 +2,7 @@
 //! between two remote mounts, between a remote and the home node's own mounts, and between a remote mount
 //! and local processes of the home node.
 //!
-//! `COHERENCE_ROUNDS` says how often each case is played between mounts (2), and `COHERENCE_FIRST` with which round
+//! `COHERENCE_ROUNDS` says how often each case is played between mounts (3), and `COHERENCE_FIRST` with which round
 //! it begins (0): chance goes by that number. The other pairs, and the cases that count messages, are played once in
 //! twenty rounds. The two change parts from round to round, and every second case begins with them changed. A case fails
 //! if one round of it fails.
@@ -93,7 +93,7 @@ fn main() -> ExitCode {
         return hand::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let arguments = mfs_tests::arguments();
-    let (before, rounds) = (number("COHERENCE_FIRST", 0), number("COHERENCE_ROUNDS", 2));
+    let (before, rounds) = (number("COHERENCE_FIRST", 0), number("COHERENCE_ROUNDS", 3));
     outcome::keep_panics();
     let stage = Arc::new(Stage::default());
     let expected = Arc::new(Expected::read());
