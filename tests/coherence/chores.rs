@@ -16,6 +16,7 @@ cases! {
         a_mode_that_is_set_by_a_list_replaces_the_list_and_keeps_other_bits,
         holes_of_a_new_file_are_read_without_a_message,
         a_hole_is_asked_for_once_while_nobody_writes,
+        holes_of_small_files_are_asked_for_only_where_there_are_zeros,
         a_directory_that_is_worked_off_is_listed_once;
 }
 
@@ -125,6 +126,24 @@ fn a_hole_is_asked_for_once_while_nobody_writes(two: &Two<'_>) {
     assert_eq!(quiet.run(&edges), home.shell(&edges));
     two.b.shell("fallocate --punch-hole -o 64K -l 64K f");
     assert_eq!(quiet.run(&edges), home.shell(&edges));
+}
+
+/// As bsdtar(1) and mke2fs(8) look for them in each file.
+fn holes_of_small_files_are_asked_for_only_where_there_are_zeros(two: &Two<'_>) {
+    let home = two.at_home();
+    home.shell(
+        "for n in $(seq 20); do seq ${n}00 > $n; done; : > empty; echo x > hole; truncate -s 20K hole; echo x >> hole",
+    );
+    let line = "python3 -I -c \"import os
+def seek(*where):
+    try: return os.lseek(*where)
+    except OSError as error: return -error.errno
+for name in sorted(os.listdir()):
+    f, size = os.open(name, 0), os.stat(name).st_size
+    print([seek(f, at, whence) for at in (0, size // 2, size) for whence in (os.SEEK_DATA, os.SEEK_HOLE)])\"";
+    let quiet = Quiet::mount(two);
+    let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), home.shell(line)));
+    assert!(sent["Seek"] < 20, "{sent:?}");
 }
 
 fn a_directory_that_is_worked_off_is_listed_once(two: &Two<'_>) {

@@ -454,7 +454,7 @@ impl MountedFs {
         let cache = self.cache.node(open.node);
         if let Some(hole) = cache.hole_after(since_boot(), open.home, offset) {
             open.check()?;
-            return Ok(if whence == SeekWhence::Hole { hole } else { offset });
+            return hole.map(|hole| if whence == SeekWhence::Hole { hole } else { offset });
         }
         let stamp = cache.reading(since_boot(), open.home).filter(|_| whence == SeekWhence::Hole);
         let seek = op::Seek { open: open.bring_home(asker).await?, offset, whence };

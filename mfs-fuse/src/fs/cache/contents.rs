@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use mfs::types::Errno;
 
 use super::pattern::{Extent, Pattern, Plan, STRETCH};
 
@@ -12,6 +13,9 @@ const PIECE_BYTES: usize = 96;
 
 /// What takes a message of its own.
 const LARGE: usize = 256 << 10;
+
+/// The least that a file system leaves unallocated.
+const SECTOR: usize = 512;
 
 /// Bytes of a file.
 #[derive(Debug)]
@@ -46,6 +50,22 @@ impl Contents {
     pub(super) fn read(&self, offset: u64, size: usize) -> Option<Bytes> {
         let is_due = self.pattern.is_due(offset.saturating_add(size as u64));
         if is_due { None } else { self.find(offset, size) }
+    }
+
+    /// Where the next hole begins, or the file ends, if there is known to be data at this offset; ENXIO beyond the end. A small file
+    /// that is known whole has no hole unless a sector of it is all zeros.
+    pub(super) fn hole_after(&mut self, offset: u64) -> Option<Result<u64, Errno>> {
+        if offset >= self.end {
+            return Some(Err(Errno::NxIo));
+        }
+        let is_dense = |all: Bytes| all.chunks(SECTOR).all(|sector| sector.iter().any(|b| *b != 0));
+        if self.dense.is_empty()
+            && self.end <= LARGE as u64
+            && self.find(0, LARGE).is_some_and(is_dense)
+        {
+            self.dense = 0..self.end;
+        }
+        self.dense.contains(&offset).then_some(Ok(self.dense.end))
     }
 
     /// What is to be fetched before a reading is answered, and besides; contents have `room` bytes. `pages`: the kernel keeps what

@@ -4,24 +4,22 @@ use std::ops::Range;
 use std::time::Duration;
 
 use mfs::lease::Stamp;
-use mfs::types::{InodeNo, Leases};
+use mfs::types::{Errno, InodeNo, Leases};
 
 use super::node::NodeCache;
 
 // === impl NodeCache ===
 
 impl NodeCache {
-    /// Where the next hole begins, or the file ends, if there is known to be data at this offset (lseek(2), SEEK_HOLE).
+    /// Where the next hole begins, or the file ends, if there is known to be data at this offset; ENXIO beyond the end
+    /// (lseek(2), SEEK_HOLE).
     pub(in crate::fs) fn hole_after(
         &self,
         now: Duration,
         ino: InodeNo,
         offset: u64,
-    ) -> Option<u64> {
-        self.known(now, (ino, Leases::HANDLE), |memory| {
-            let dense = &memory.contents(ino)?.dense;
-            dense.contains(&offset).then_some(dense.end)
-        })
+    ) -> Option<Result<u64, Errno>> {
+        self.known(now, (ino, Leases::HANDLE), |memory| memory.contents(ino)?.hole_after(offset))
     }
 
     /// Its home has found the next hole after these bytes; `stamp` is what [`Self::reading`] gave.
