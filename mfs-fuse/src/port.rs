@@ -158,7 +158,12 @@ impl Port {
                 fs.unless_missed(asker, ino, attr).map(|attr| (attr, reply::TTL))
             });
         }
-        match self.fs.attr_at_once(asker, ino) {
+        let sought = match open.and_then(|fh| self.fs.attr_to_seek(asker, fh)) {
+            Some((attr, true)) => return Self::answer_known("getattr", reply, Ok(attr)),
+            Some((attr, false)) => Some((attr, Duration::ZERO)),
+            None => None,
+        };
+        match sought.or_else(|| self.fs.attr_at_once(asker, ino)) {
             Some(known) if open.is_none() && !self.fs.has_grown(asker, &known.0) => {
                 Self::answer_known("getattr", reply, Ok(known));
             }

@@ -11,7 +11,13 @@ cases! {
         a_file_without_a_name_is_fetched_ahead,
         a_reading_sends_nothing_home_that_is_kept_back,
         what_was_fetched_ahead_goes_when_another_writes,
-        threads_read_what_they_have_written;
+        threads_read_what_they_have_written,
+        the_end_is_sought_without_a_message,
+        the_end_is_where_another_has_put_it_and_a_look_after_a_seek_is_exact,
+        who_cuts_and_writes_by_turns_is_not_asked_for_capabilities,
+        who_reads_on_after_a_close_is_read_ahead_for,
+        that_reading_changes_no_time_and_leaves_the_file_closed,
+        what_is_written_after_a_close_a_lock_and_a_synced_write_is_seen;
 }
 
 /// Opens a file of 1,000 pages, whose bytes are in `model`, too.
@@ -82,4 +88,70 @@ list(ThreadPoolExecutor(4).map(work, range(4)))
 os.close(f)
 assert open('f', 'rb').read() == model";
     sent_by(two, program);
+}
+
+fn the_end_is_sought_without_a_message(two: &Two<'_>) {
+    let program = "
+for _ in range(300): write(len(model), b'more'); assert os.lseek(f, 0, os.SEEK_END) == len(model)";
+    let sent = sent_by(two, program);
+    assert!(sent["Write"] < 100, "{sent:?}");
+}
+
+fn the_end_is_where_another_has_put_it_and_a_look_after_a_seek_is_exact(two: &Two<'_>) {
+    let program = format!(
+        "
+other = '{}/f'
+told = lambda stat: (stat.st_size, stat.st_blocks, stat.st_mtime_ns, stat.st_ctime_ns)
+for length in (5, 70_000, 0, 9):
+    for at in (1, 2, 3): write(len(model) + 5000, b'x'); os.lseek(f, 0, os.SEEK_END)
+    assert told(os.fstat(f)) == told(os.stat(other))
+    os.truncate(other, length)
+    for at in (0, 1, 20): os.pwrite(f, b'x', at); assert os.lseek(f, 0, os.SEEK_END) == max(length, at + 1)",
+        two.through("/mfs").display()
+    );
+    sent_by(two, &program);
+}
+
+/// The kernel wants to know them before each cut.
+fn who_cuts_and_writes_by_turns_is_not_asked_for_capabilities(two: &Two<'_>) {
+    let sent = sent_by(two, "for at in range(60): os.ftruncate(f, at + 1); os.pwrite(f, b'x', at)");
+    assert!(sent.get("GetXattr").is_none_or(|count| *count < 20), "{sent:?}");
+}
+
+/// As ar(1) and strip(1) do.
+fn who_reads_on_after_a_close_is_read_ahead_for(two: &Two<'_>) {
+    let program = "
+for _ in range(8):
+    write(0, b'x'); write(1, b'y'); os.close(os.dup(f))
+    for page in range(50): check(page * 4096, 4096)";
+    let sent = sent_by(two, program);
+    assert!(sent["Read"] < 250, "{sent:?}");
+}
+
+fn that_reading_changes_no_time_and_leaves_the_file_closed(two: &Two<'_>) {
+    let program = "
+write(0, b'x'); os.utime(f, (7, 7)); os.close(os.dup(f))
+for page in range(9): check(page * 4096, 4096)
+os.close(f)";
+    let quiet = Quiet::mount(two);
+    quiet.run(&format!("python3 -I -c \"{BEGIN}{program}\""));
+    assert_eq!(
+        two.at_home().shell("dd if=f iflag=nonblock bs=1 count=1 status=none; stat -c %Y f"),
+        "x7"
+    );
+}
+
+/// The first write after a close asks for no lease; but the lock has brought one.
+fn what_is_written_after_a_close_a_lock_and_a_synced_write_is_seen(two: &Two<'_>) {
+    let program = format!(
+        "
+import fcntl
+write(0, b'a'); os.close(os.dup(f))
+fcntl.lockf(f, fcntl.LOCK_EX | fcntl.LOCK_NB)
+os.pwritev(f, [b'b'], 1, os.RWF_DSYNC)
+write(2, b'c')
+assert open('{}/f', 'rb').read(3) == b'abc'",
+        two.through("/mfs").display()
+    );
+    sent_by(two, &program);
 }

@@ -297,7 +297,8 @@ impl MountedFs {
         let number = open.bring_home(asker).await?;
         let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
         let is_last = used.inspect(|used| used.writes()).is_some_and(Used::is_brief);
-        let returning = is_last.then(|| Self::begin_return(self.cache.node(open.node), key));
+        let unleased = || self.cache.behind.begin_unleased(key, self.cache.node(open.node));
+        let returning = is_last.then(unleased).flatten();
         let write = op::Write {
             open: number,
             offset,

@@ -201,6 +201,11 @@ impl Asker {
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| OPENS.contains(&call))
     }
 
+    /// Whether the thread is in lseek(2). `false` also where it cannot be read.
+    pub fn is_in_seek(self) -> bool {
+        self.tid != 0 && self.system_call().is_some_and(|(call, _)| call == libc::SYS_lseek)
+    }
+
     /// Whether the thread opens, makes, renames or removes something, which tells it no attributes. `false` also where it cannot
     /// be read.
     pub fn only_uses_names(self) -> bool {

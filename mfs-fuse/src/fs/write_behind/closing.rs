@@ -4,17 +4,24 @@
 //! When close(2) has returned the file is closed on one machine, and whoever opens it then need not wait. Its home would
 //! have to ask for the lease first, and refuse who does not want to wait for that (O_NONBLOCK), as grep(1) when it looks
 //! through directories.
+//!
+//! Lock order: `Used::read_since` is a leaf.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use mfs::clock::since_boot;
+use mfs::sync::Mutex;
 use mfs::types::{Access, DataVersion, Errno, Leases};
 
-use super::{Batch, File, Key, MountedFs, WriteBehind, unless_killed};
+use super::{Batch, File, IDLE, Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::{Changing, NodeCache};
 use crate::fs::handle_map::Handle;
 use crate::fs::process::Asker;
+
+/// So many readings after a close take a message each: to get the lease again and to give it back takes two.
+const READ_SINGLY: u32 = 2;
 
 /// What an open of a file's home was used for since a descriptor of it was closed.
 #[derive(Debug, Default)]
@@ -26,6 +33,8 @@ pub struct Used {
     returned: AtomicBool,
     /// What was written through it has been looked at, whenever that was.
     looked: AtomicBool,
+    /// When its lease was used last before it was given back, and how often it was read since; until it is asked for again.
+    read_since: Mutex<Option<(Duration, u32)>>,
 }
 
 // === impl Used ===
@@ -44,6 +53,23 @@ impl Used {
     /// Whether what is written next is likely to be all.
     pub(in crate::fs) fn is_brief(&self) -> bool {
         self.returned.swap(false, Relaxed)
+    }
+
+    /// Takes note of a reading without the lease. If that is to be asked for again, when it was used last: once after a close,
+    /// while it would still be held without that close.
+    pub(super) fn reads_on(&self, now: Duration) -> Option<Duration> {
+        let mut read_since = self.read_since.lock();
+        let (since, readings) = read_since.take()?;
+        let (is_late, is_due) = (now.saturating_sub(since) >= IDLE, readings == READ_SINGLY);
+        if !is_late && !is_due {
+            *read_since = Some((since, readings + 1));
+        }
+        (is_due && !is_late).then_some(since)
+    }
+
+    fn has_returned(&self, used: Duration) {
+        self.returned.store(true, Relaxed);
+        *self.read_since.lock() = Some((used, 0));
     }
 }
 
@@ -70,9 +96,10 @@ impl MountedFs {
         let Some(turn) = unless_killed(asker, self.cache.behind.turn(key)).await? else {
             return Ok(());
         };
+        let used = self.cache.behind.files.lock().get(&key).map(|file| file.used);
         let last = self.cache.behind.take_last(key, Some(handle), &self.cache.node(open.node));
         if let Some(last) = last {
-            home.used().returned.store(true, Relaxed);
+            home.used().has_returned(used.unwrap_or_default());
             let _ = unless_killed(asker, self.send_anyway(key, last, None, turn)).await?;
         }
         Ok(())
@@ -101,16 +128,23 @@ impl MountedFs {
         }
         self.write_kept_for(asker, key, None).await
     }
-
-    /// Begins to give the lease back by the next message: no answer grants it before that one has come.
-    pub(in crate::fs) fn begin_return(cache: Arc<NodeCache>, key: Key) -> Changing {
-        Changing::begin(cache, &[(key.1, Leases::WRITE_BEHIND)])
-    }
 }
 
 // === impl WriteBehind ===
 
 impl WriteBehind {
+    /// Begins a write that asks for no lease. `None` if that is held, as it may be again by a lock: the home would take it for
+    /// returned, and ask for nothing that is kept back after it.
+    pub(in crate::fs) fn begin_unleased(
+        &self,
+        key: Key,
+        cache: Arc<NodeCache>,
+    ) -> Option<Changing> {
+        // Under the lock, as it is granted.
+        let files = self.files.lock();
+        (!files.contains_key(&key)).then(|| begin_return(cache, key))
+    }
+
     /// Takes note of a look at what is kept back. Whether it is the first, and by who only writes the file, alone.
     fn is_first_look(&self, key: Key, asker: Asker) -> bool {
         let written = |file: &File| Some(Arc::clone(&file.batch.as_ref()?.handle));
@@ -137,9 +171,31 @@ impl WriteBehind {
             file.batch = Some(Batch::begin(since_boot(), key, handle, cache));
         }
         let batch = file.batch.as_mut()?;
-        batch.returning = Some(MountedFs::begin_return(Arc::clone(cache), key));
+        batch.returning = Some(begin_return(Arc::clone(cache), key));
         (file.leased, file.seen) = (false, None);
         drop(files);
         self.take(key)
+    }
+}
+
+/// Begins to give the lease back by the next message: no answer grants it before that one has come.
+fn begin_return(cache: Arc<NodeCache>, key: Key) -> Changing {
+    Changing::begin(cache, &[(key.1, Leases::WRITE_BEHIND)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_reads_on_after_a_close_asks_for_the_lease_once_and_only_soon() {
+        let used = Used::default();
+        let asks = |now| (0..9).filter_map(|_| used.reads_on(now)).count();
+        assert_eq!(asks(Duration::ZERO), 0, "nothing was written");
+        used.has_returned(Duration::ZERO);
+        assert_eq!(used.reads_on(Duration::ZERO), None);
+        assert_eq!(asks(IDLE / 2), 1);
+        used.has_returned(IDLE);
+        assert_eq!(asks(2 * IDLE), 0);
     }
 }

@@ -4,8 +4,8 @@
 //! the home later, with all that was written after it (`parts`): before a descriptor is closed or synced, before
 //! this mount looks at the file, before the lease is returned, when there is much, or after a moment.
 //!
-//! What is set of such a file goes with that (`set`). Who reads it again is answered from here (`reading`), and who locks it
-//! excludes nobody (`locks`).
+//! What is set of such a file goes with that (`set`). Who reads it again or seeks its end is answered from here (`reading`, `seeking`), and who
+//! locks it excludes nobody (`locks`).
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`write_back`).
 //!
@@ -16,6 +16,7 @@ mod closing;
 mod locks;
 mod parts;
 mod reading;
+mod seeking;
 mod seen;
 mod sending;
 mod set;
@@ -88,6 +89,8 @@ struct File {
     seen: Option<Seen>,
     /// Its length was asked for, so that it can be.
     is_length_asked: bool,
+    /// The kernel was made to know its length under this lease, and has seen every write since.
+    is_length_taken: bool,
     /// Held by who writes to the home, so that all is written in order.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -147,11 +150,12 @@ impl WriteBehind {
                 locks: None,
                 seen: None,
                 is_length_asked: false,
+                is_length_taken: false,
                 turn,
             };
             let file = files.entry((home, attr.ino)).or_insert_with(new);
             (file.leased, file.known, file.used) = (true, known, now);
-            file.attr = Some(attr.clone());
+            (file.attr, file.is_length_taken) = (Some(attr.clone()), false);
         }
     }
 
@@ -311,10 +315,15 @@ impl WriteBehind {
         file.and_then(|file| file.attr.as_ref()).is_some_and(|attr| attr.xattrs.lacks(name))
     }
 
+    /// Whether a file is leased so, or anything of it is yet to go home.
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.files.lock().contains_key(&key)
+    }
+
     /// A file is changed otherwise than by what is kept back.
     pub(super) fn changes(&self, key: Key) {
         if let Some(file) = self.files.lock().get_mut(&key) {
-            (file.attr, file.seen) = (None, None);
+            (file.attr, file.seen, file.is_length_taken) = (None, None, false);
         }
     }
 
@@ -341,7 +350,7 @@ impl WriteBehind {
 // === impl File ===
 
 impl File {
-    /// Begins to remember what is in the file, if it is known how long it is. To be called while nothing is kept back.
+    /// Begins to remember what is in the file and what it is like, if that is known. To be called while nothing is kept back.
     fn look(&mut self, now: Duration, key: Key, cache: &NodeCache, bytes: &Arc<AtomicUsize>) {
         if self.seen.is_none()
             && self.batch.is_none()
@@ -349,6 +358,7 @@ impl File {
         {
             self.seen = Some(Seen::new(attr.size, Arc::clone(bytes)));
             self.is_length_asked = false;
+            self.attr.get_or_insert(attr);
         }
     }
 
@@ -398,9 +408,7 @@ impl MountedFs {
         if self.conflicts.is_owing(fh, key) {
             return None;
         }
-        let is_plain = offset.checked_add(data.len() as u64).is_some()
-            && !self.cache.pages.is_known(key)
-            && !self.backlog.has(key);
+        let is_plain = offset.checked_add(data.len() as u64).is_some() && self.is_plain(key);
         let cache = self.cache.node(open.node);
         let is_kept = is_plain && self.cache.behind.keep(key, &handle, offset, data, &cache);
         if let Some(home) = open.home_open().filter(|_| is_kept) {
@@ -408,6 +416,11 @@ impl MountedFs {
             self.inodes.reaches(open.ino, offset + data.len() as u64);
         }
         is_kept.then_some(u32::try_from(data.len()).ok()?)
+    }
+
+    /// Whether the kernel keeps nothing of a file, and nothing of it waits for a home that was away.
+    pub(super) fn is_plain(&self, key: Key) -> bool {
+        !self.cache.pages.is_known(key) && !self.backlog.has(key)
     }
 
     /// A node has answered to the opening of a file with its attributes. To be called before the change is ended that

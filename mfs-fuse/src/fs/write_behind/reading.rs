@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mfs::clock::since_boot;
-use mfs::types::{Errno, op};
+use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
+use mfs::types::{Errno, LockOwner};
 
 use super::File;
 use super::seen::Wanted;
@@ -17,6 +18,9 @@ use crate::fs::MountedFs;
 use crate::fs::handle_map::OpenFile;
 use crate::fs::process::Asker;
 use crate::fs::write_back::is_away;
+
+/// Owns no lock: the kernel's owners are addresses, scrambled over all 64 bits (fs/fuse/file.c, `fuse_lock_owner_id`).
+const NOBODY: LockOwner = LockOwner(0);
 
 // === impl MountedFs ===
 
@@ -41,6 +45,7 @@ impl MountedFs {
         asker: Asker,
         (offset, size): (u64, u32),
     ) -> Result<Option<Bytes>, Errno> {
+        self.lease_to_read(open, asker).await;
         let plan = || self.while_alone(open, |file| file.plan(offset, size));
         let mut wanted = plan();
         if wanted.is_none() && self.while_alone(open, |_| Some(())).is_some() {
@@ -58,6 +63,34 @@ impl MountedFs {
             return Err(errno);
         }
         Ok(self.known_written(open, offset, size))
+    }
+
+    /// Asks for the lease again for who has closed one descriptor of a file and reads it through another: ar(1) and strip(1) copy
+    /// all that they have made so, 8 KiB at a time. It comes with the answer to a lock (`locks`), and that of nobody changes nothing.
+    async fn lease_to_read(&self, open: &OpenFile, asker: Asker) {
+        let Some(home) = open.home_open().filter(|_| open.writes_behind) else { return };
+        let Some(used) = home.used().reads_on(since_boot()) else { return };
+        let key = (open.node, open.home);
+        let is_usable = open.check().is_ok() && self.is_plain(key) && !home.is_used_by_others();
+        if !is_usable || self.cache.behind.has(key) {
+            return;
+        }
+        home.used().writes(); // so that the next close gives it back
+        let nothing = op::SetLock {
+            open: home.number(),
+            owner: NOBODY,
+            family: LockFamily::Range,
+            kind: LockKind::Unlock,
+            range: LockRange { start: 0, end: 0 },
+            wait: false,
+            taking: Taking::default(),
+        };
+        // The reading says what is wrong.
+        let _ = self.ask_for_lock(open, &open.origin(asker), nothing).await;
+        if let Some(file) = self.cache.behind.files.lock().get_mut(&key) {
+            // The kernel lets others change the file while it is read: the answer may be older than that.
+            (file.attr, file.used) = (None, used);
+        }
     }
 
     async fn fetch_unseen(
@@ -78,14 +111,14 @@ impl MountedFs {
     }
 
     /// Works on what is known of an open's file, if nobody else can change that.
-    fn while_alone<T>(
+    pub(super) fn while_alone<T>(
         &self,
         open: &OpenFile,
         work: impl FnOnce(&mut File) -> Option<T>,
     ) -> Option<T> {
         let key = (open.node, open.home);
         let is_usable = open.writes_behind && open.check().is_ok();
-        if !is_usable || self.cache.pages.is_known(key) || self.backlog.has(key) {
+        if !is_usable || !self.is_plain(key) {
             return None;
         }
         let (behind, cache, now) = (&self.cache.behind, self.cache.node(open.node), since_boot());
