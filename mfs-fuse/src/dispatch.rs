@@ -89,11 +89,16 @@ impl fuser::Filesystem for Port {
         if let Some(attr) = self.fs.set_later(asker, ino, &set) {
             return Self::answer_known("setattr", reply, Ok(attr));
         }
-        self.answer_in(ino, "setattr", reply, move |fs| async move {
-            let request = Request::of(asker);
-            let change = fs.when_settled(|| fs.setattr(&request, ino, handle, set.clone()));
-            fs.unless_missed(asker, ino, change.await)
-        });
+        self.answer_itself(
+            self.fs.may_change_directly(ino),
+            "setattr",
+            reply,
+            move |fs| async move {
+                let request = Request::of(asker);
+                let change = fs.when_settled(|| fs.setattr(&request, ino, handle, set.clone()));
+                fs.unless_missed(asker, ino, change.await)
+            },
+        );
     }
 
     fn readlink(&self, r: &fuser::Request, number: INodeNo, reply: fuser::ReplyData) {
@@ -147,9 +152,12 @@ impl fuser::Filesystem for Port {
 
     fn rmdir(&self, r: &fuser::Request, parent: INodeNo, name: &OsStr, reply: fuser::ReplyEmpty) {
         let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
-        self.answer_in(parent, "rmdir", reply, move |fs| async move {
-            fs.rmdir(&Request::of(asker), parent, name?).await
-        });
+        self.answer_itself(
+            self.fs.may_change_directly(parent),
+            "rmdir",
+            reply,
+            move |fs| async move { fs.rmdir(&Request::of(asker), parent, name?).await },
+        );
     }
 
     fn symlink(
@@ -179,10 +187,15 @@ impl fuser::Filesystem for Port {
     ) {
         let asker = asker(r);
         let (from, to) = ((ino(parent), fs::name(name)), (ino(new_parent), fs::name(new_name)));
-        self.answer_in(from.0, "rename", reply, move |fs| async move {
-            let flags = RenameFlags::from_bits(flags.bits()).ok_or(Errno::Inval)?;
-            fs.rename(&Request::of(asker), (from.0, from.1?), (to.0, to.1?), flags).await
-        });
+        self.answer_itself(
+            self.fs.may_change_directly(from.0),
+            "rename",
+            reply,
+            move |fs| async move {
+                let flags = RenameFlags::from_bits(flags.bits()).ok_or(Errno::Inval)?;
+                fs.rename(&Request::of(asker), (from.0, from.1?), (to.0, to.1?), flags).await
+            },
+        );
     }
 
     fn link(
@@ -509,7 +522,7 @@ impl fuser::Filesystem for Port {
     fn fallocate(
         &self,
         r: &fuser::Request,
-        _: INodeNo,
+        number: INodeNo,
         handle: FileHandle,
         offset: u64,
         length: u64,
@@ -517,22 +530,27 @@ impl fuser::Filesystem for Port {
         reply: fuser::ReplyEmpty,
     ) {
         let (asker, fh) = (asker(r), fh(handle));
-        self.answer("fallocate", reply, move |fs| async move {
-            fs.fallocate(asker, fh, fallocate_mode(mode)?, offset, length).await
-        });
+        self.answer_itself(
+            self.is_brief(ino(number), length),
+            "fallocate",
+            reply,
+            move |fs| async move {
+                fs.fallocate(asker, fh, fallocate_mode(mode)?, offset, length).await
+            },
+        );
     }
 
     fn lseek(
         &self,
         r: &fuser::Request,
-        _: INodeNo,
+        number: INodeNo,
         handle: FileHandle,
         offset: i64,
         whence: i32,
         reply: fuser::ReplyLseek,
     ) {
         let (asker, fh) = (asker(r), fh(handle));
-        self.answer("lseek", reply, move |fs| async move {
+        self.answer_in(ino(number), "lseek", reply, move |fs| async move {
             // Before the first byte there is neither data nor a hole (lseek(2)).
             let offset = u64::try_from(offset).map_err(|_| Errno::NxIo)?;
             fs.seek(asker, fh, offset, seek_whence(whence)?).await
@@ -545,7 +563,7 @@ impl fuser::Filesystem for Port {
         _: INodeNo,
         source: FileHandle,
         source_offset: u64,
-        _: INodeNo,
+        number: INodeNo,
         target: FileHandle,
         target_offset: u64,
         length: u64,
@@ -553,12 +571,17 @@ impl fuser::Filesystem for Port {
         reply: fuser::ReplyWrite,
     ) {
         let (asker, source, target) = (asker(r), fh(source), fh(target));
-        self.answer("copy_file_range", reply, move |fs| async move {
-            // The answer has 32 bits; the caller asks again for the rest.
-            let length = length.min(u64::from(u32::MAX) & !4_095);
-            let (from, to) = ((source, source_offset), (target, target_offset));
-            let copied = fs.copy_range(asker, from, to, length).await?;
-            u32::try_from(copied).map_err(|_| Errno::Io)
-        });
+        self.answer_itself(
+            self.is_brief(ino(number), length),
+            "copy_file_range",
+            reply,
+            move |fs| async move {
+                // The answer has 32 bits; the caller asks again for the rest.
+                let length = length.min(u64::from(u32::MAX) & !4_095);
+                let (from, to) = ((source, source_offset), (target, target_offset));
+                let copied = fs.copy_range(asker, from, to, length).await?;
+                u32::try_from(copied).map_err(|_| Errno::Io)
+            },
+        );
     }
 }

@@ -22,6 +22,9 @@ use crate::fs::{
 use crate::passthrough::{OpenReply, Passthrough};
 use crate::reply::{self, AttrReply, Reply};
 
+/// Most bytes that a thread which reads requests copies or allocates: about a millisecond.
+const BRIEF: u64 = 1 << 20;
+
 /// The kernel's port to a mounted cluster.
 #[derive(Debug)]
 pub(crate) struct Port {
@@ -61,7 +64,23 @@ impl Port {
         F: Future<Output = Result<T, Errno>> + Send,
         W: FnOnce(Arc<MountedFs>) -> F + Send + 'static,
     {
-        if !self.fs.is_used_directly(ino) {
+        self.answer_itself(self.fs.is_used_directly(ino), name, reply, work);
+    }
+
+    /// The same, and this thread does it if `itself` says so.
+    pub(crate) fn answer_itself<T, R, F, W>(
+        &self,
+        itself: bool,
+        name: &'static str,
+        reply: R,
+        work: W,
+    ) where
+        T: Send + 'static,
+        R: Reply<T>,
+        F: Future<Output = Result<T, Errno>> + Send,
+        W: FnOnce(Arc<MountedFs>) -> F + Send + 'static,
+    {
+        if !itself {
             return self.answer(name, reply, work);
         }
         let mut task = Box::pin(self.task(name, reply, work));
@@ -73,6 +92,11 @@ impl Port {
         if !is_done {
             self.runtime.spawn(task);
         }
+    }
+
+    /// Whether so many bytes of a file are copied or allocated in less time than it is worth to hand that to another thread.
+    pub(crate) fn is_brief(&self, ino: InodeNo, length: u64) -> bool {
+        length <= BRIEF && self.fs.is_used_directly(ino)
     }
 
     /// Does as much of a task as needs no waiting, and leaves the rest to tokio.
@@ -376,9 +400,12 @@ impl Port {
             Self::answer_known("unlink", reply, Ok(()));
             return self.begin(work);
         }
-        self.answer_in(parent, "unlink", reply, move |fs| async move {
-            fs.unlink(&Request::of(asker), parent, name?).await
-        });
+        self.answer_itself(
+            self.fs.may_change_directly(parent),
+            "unlink",
+            reply,
+            move |fs| async move { fs.unlink(&Request::of(asker), parent, name?).await },
+        );
     }
 
     /// Opens a file, at once if its home need not know.

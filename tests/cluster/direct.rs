@@ -34,6 +34,9 @@ while time.time() < end:
     time.sleep(random.random() / 50)
 ";
 
+/// The root of a node is one. Its files are opened at mfsd (`unpassed`).
+const OVERLAY: &str = "/var/tmp/d";
+
 const SHOW: &str = "find . -printf '%P %y %m %n %s %T@ %l\\n' | sort";
 
 fn python(node: Node<'_>, program: &str, directory: &str) -> std::process::Child {
@@ -50,16 +53,20 @@ fn asked(node: Node<'_>) -> u64 {
 
 fn made_here(node: Node<'_>) -> u64 {
     let done = &node.mount_figures()["mfs_mount_direct_operations_total"];
-    ["Unlink", "Rename"].iter().filter_map(|operation| done[*operation].as_u64()).sum()
+    ["Unlink", "RemoveDir", "Rename"].iter().filter_map(|operation| done[*operation].as_u64()).sum()
 }
 
 /// As soon as mfsd knows who may remember something from before.
 fn with_consent() -> Cluster {
+    with_consent_in("/data/d")
+}
+
+fn with_consent_in(directory: &str) -> Cluster {
     let cluster = Setup::nodes(3).up();
     let n2 = cluster.node(2);
-    n2.run("mkdir /data/d");
+    n2.run(&format!("mkdir {directory}"));
     eventually("files are changed directly", Duration::from_secs(60), || {
-        n2.run("touch /mfs/n2/data/d/x && rm /mfs/n2/data/d/x");
+        n2.run(&format!("cd /mfs/n2{directory} && mkdir x && rmdir x"));
         made_here(n2) > 0
     });
     cluster
@@ -79,6 +86,32 @@ fn what_nobody_else_remembers_is_changed_without_a_message() {
     n2.run("touch /mfs/n2/data/d/new");
     assert_eq!(asked(n2), before + 1, "{}", n2.mount_figures());
     assert_eq!(n1.run("ls /mfs/n2/data/d"), "new");
+}
+
+#[test]
+fn files_of_an_overlay_are_changed_without_a_message_and_leave_nothing_open() {
+    let cluster = with_consent_in(OVERLAY);
+    let n2 = cluster.node(2);
+    let run = |line: &str| n2.run(&format!("cd /mfs/n2{OVERLAY} && {line}"));
+    n2.run(&format!("cd {OVERLAY} && for i in $(seq 30); do echo $i >guarded$i; done"));
+    let open = || n2.run("ls -l /proc/[0-9]*/fd 2>/dev/null | grep -c /guarded; true");
+    eventually("mfsd lets them be opened unasked", Duration::from_secs(60), || {
+        run("for i in $(seq 30); do : <guarded$i; done");
+        open() != "0"
+    });
+    let before = asked(n2);
+    run(
+        "for i in $(seq 30); do chmod 600 guarded$i && mv guarded$i guarded && rm guarded || exit; done",
+    );
+    assert!(asked(n2) < before + 30, "{}", n2.mount_figures());
+    eventually("their blocks are free", Duration::from_secs(60), || open() == "0");
+    // mfsd hears that a program is closed when it is made one.
+    let before = asked(n2);
+    run(": >program && sleep 0.1 && chmod 755 program");
+    assert_eq!(asked(n2), before + 2, "{}", n2.mount_figures());
+    // What is kept back of a file goes with it.
+    let line = "exec 3>a; echo one >&3; chmod 640 a; mv a b; echo two >&3; stat -c %a b; cat b";
+    assert_eq!(run(line), "640\none\ntwo");
 }
 
 #[test]
@@ -139,18 +172,27 @@ fn a_program_that_has_lost_its_mode_is_not_written_while_it_runs() {
 /// However both meet: what others remember when it is over is what is there.
 #[test]
 fn what_others_look_at_meanwhile_is_not_old_afterwards() {
-    let cluster = with_consent();
+    change_and_look("/data/d", 15);
+}
+
+#[test]
+fn nor_is_it_on_an_overlay() {
+    change_and_look(OVERLAY, 8);
+}
+
+fn change_and_look(directory: &str, rounds: u32) {
+    let (cluster, mounted) = (with_consent_in(directory), format!("/mfs/n2{directory}"));
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     let before = made_here(n2);
-    for _ in 0..15 {
-        let looking = [n1, n3].map(|node| python(node, LOOK, "/mfs/n2/data/d"));
-        let changing = python(n2, CHANGE, "/mfs/n2/data/d");
+    for _ in 0..rounds {
+        let looking = [n1, n3].map(|node| python(node, LOOK, &mounted));
+        let changing = python(n2, CHANGE, &mounted);
         for mut child in looking.into_iter().chain([changing]) {
             assert!(child.wait().expect("it is a child").success());
         }
-        let there = n2.run(&format!("cd /data/d && {SHOW}"));
+        let there = n2.run(&format!("cd {directory} && {SHOW}"));
         for node in [n1, n3, n2] {
-            assert_eq!(node.run(&format!("cd /mfs/n2/data/d && {SHOW}")), there);
+            assert_eq!(node.run(&format!("cd {mounted} && {SHOW}")), there);
         }
     }
     assert!(made_here(n2) > before, "mfsd was asked for all: {}", n2.mount_figures());

@@ -63,3 +63,13 @@ fn a_program_of_an_overlay_is_started_again_from_what_the_kernel_keeps() {
         before > 0 && fetched(n1) == before
     });
 }
+
+#[test]
+fn the_way_through_an_overlay_to_other_files_does_not_wait_for_mfsd() {
+    let cluster = Setup::nodes(1).up();
+    let n1 = cluster.node(1);
+    n1.run("echo text >/mfs/n1/data/f");
+    n1.kill_daemon();
+    n1.run("echo more >/data/g");
+    assert_eq!(n1.run("cat /mfs/n1/data/f /mfs/n1/data/g"), "text\nmore");
+}

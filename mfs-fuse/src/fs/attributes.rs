@@ -135,7 +135,8 @@ impl MountedFs {
         }
         self.settle_closed(request.asker, key).await?;
         let own = self.change(place.node, place.home);
-        let mut answer = backing.call_leased(&origin, change.clone()).await;
+        let file = (place.node, &change.file);
+        let mut answer = self.call_to_change(file, backing, &origin, change.clone()).await;
         if answer.result == Err(Errno::Stale) && given.is_none() {
             // Unlinked but open: fchmod(2) and its like come without the open; the kernel has checked that
             // the caller may.

@@ -88,29 +88,35 @@ impl Local {
         inner.consent.as_ref().is_some_and(|(changes, _)| changes.is_valid())
     }
 
-    /// Makes a change here; gives back one that mfsd is to make.
+    /// Makes a change here; gives back one that mfsd is to make, as all of files whose numbers `is_free` refuses.
     pub(super) async fn change_here(
         &self,
         origin: &Origin<'_>,
         operation: Operation,
+        is_free: impl Fn(InodeNo) -> bool + Send + 'static,
     ) -> Result<Answered<Outcome>, Operation> {
-        let is_left =
-            |touched: Touched<'_>| touched.files.iter().any(|file| self.only_looks_at(file));
-        if Touched::by(&operation).is_none_or(is_left) {
+        let is_left = |file: &&FileId| {
+            self.only_looks_at(file)
+                || !(self.serves(file) || self.export().is_known_elsewhere(file))
+        };
+        if Touched::by(&operation).is_none_or(|touched| touched.files.iter().any(is_left)) {
             return Err(operation);
         }
         let Some((changes, cache)) = self.direct.inner.lock().consent.clone() else {
             return Err(operation);
         };
         if let Some(file) = lets_run(&operation) {
-            // Nobody runs a file that is being written, which is settled at mfsd.
+            // Nobody runs a file that is being written, which is settled at mfsd. That it was closed there goes with the message.
+            if !self.serves(file) {
+                return Err(operation);
+            }
             self.tell(origin, self.writers_of(file)).await;
         }
         let (export, opens, caller) =
             (self.export().clone(), Arc::clone(&self.opens), origin.caller.clone());
         let direct = Arc::clone(&self.direct);
         let work = move || {
-            let Some((held, victims)) = begin(&export, &changes, &operation) else {
+            let Some((held, victims)) = begin(&export, &changes, &operation, is_free) else {
                 return Tried::Left(operation);
             };
             if let Operation::Open(open) = &operation {
@@ -285,6 +291,7 @@ fn begin(
     export: &Export,
     changes: &Arc<DirectChanges>,
     operation: &Operation,
+    is_free: impl Fn(InodeNo) -> bool,
 ) -> Option<(DirectChange, SmallVec<[InodeNo; 2]>)> {
     let Touched { files, names } = Touched::by(operation)?;
     let files: Option<SmallVec<[InodeNo; 2]>> =
@@ -299,7 +306,8 @@ fn begin(
     let victims =
         names.into_iter().filter_map(|(parent, name)| export.number_of_name(parent, name));
     let victims: SmallVec<[InodeNo; 2]> = victims.collect();
-    victims.iter().all(|ino| held.moves(*ino)).then_some((held, victims))
+    let are_free = files.iter().chain(&victims).all(|ino| is_free(*ino));
+    (are_free && victims.iter().all(|ino| held.moves(*ino))).then_some((held, victims))
 }
 
 /// The attributes of the files that a change has named by their ids, after it.

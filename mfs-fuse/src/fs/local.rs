@@ -5,8 +5,8 @@
 //! file that is open for writing is open there, too, so that nobody remembers what is written past it; and so is
 //! a program that runs, so that nobody writes it. Locks of jobs are taken there (`server_locks`).
 //!
-//! Files that the kernel would not take as backing files are not used here at all (`Export::is_direct`), but as those of
-//! another node.
+//! Files that the kernel would not take as backing files are not opened here (`Export::is_direct`), but as those of
+//! another node (`unpassed`).
 //!
 //! Lock order: `Local::noted` is a leaf.
 
@@ -133,7 +133,7 @@ impl Local {
         let operation = call.into();
         let answer = match &self.changes {
             Changes::Server(server) if concerns_others(&operation) => {
-                match self.change_here(origin, operation).await {
+                match self.change_here(origin, operation, |_| true).await {
                     Ok(answer) => answer,
                     Err(Operation::Create(create)) => self.create(server, origin, create).await,
                     Err(Operation::Open(open)) => {

@@ -67,6 +67,7 @@ mod syncing;
 mod told;
 pub mod traffic;
 pub mod turns;
+mod unpassed;
 mod write_back;
 pub mod write_behind;
 

@@ -162,7 +162,8 @@ impl MountedFs {
         let change = self.change_name(place, name);
         let remove = remove(&change);
         let locked = self.cache.pages.locked.hold(parent);
-        let answer = place.backing.call_leased(&request.origin(), remove).await;
+        let at = (place.node, &place.file);
+        let answer = self.call_to_change(at, &place.backing, &request.origin(), remove).await;
         drop(locked);
         change.end_removed(since_boot(), place.home, name, &answer);
         answer.result.map_err(|errno| self.gone(place, errno))?;
@@ -348,7 +349,8 @@ impl MountedFs {
         };
         let parents = [kernels.0.0, kernels.1.0];
         let locked = parents.map(|parent| self.cache.pages.locked.hold(parent));
-        let answer = source.backing.call_leased(&request.origin(), rename).await;
+        let (at, origin) = ((source.node, &source.file), request.origin());
+        let answer = self.call_to_change(at, &source.backing, &origin, rename).await;
         drop(locked);
         change.end_renamed(since_boot(), from, to, flags, &answer);
         self.has_renamed(request.asker, parents).await;

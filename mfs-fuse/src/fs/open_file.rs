@@ -168,6 +168,11 @@ impl OpenFile {
             || self.read_at.lock().replace(times) != Some(times)
     }
 
+    /// Whether it is a directory that was opened here alone.
+    pub fn is_directory_here(&self) -> bool {
+        matches!(&self.opener, Opener::Here(here) if here.is_directory())
+    }
+
     /// Whether its home knows of the open.
     pub fn is_at_home(&self) -> bool {
         match &self.opener {
