@@ -292,6 +292,27 @@ def overlay(directory, inputs):
     os.unlink(f"{directory}/f")
 
 
+def tools(directory, _inputs):
+    """Calls that are made between the writes to a file, or for each file that is read."""
+    os.chdir(tempfile.mkdtemp(dir=directory))
+    for row, call in [("seek its end", lambda file, _: os.lseek(file, 0, os.SEEK_END)), ("make it longer by ftruncate", os.ftruncate),
+            ("allocate more of it", lambda file, end: os.posix_fallocate(file, end, 1000))]:
+        file = os.open(row, os.O_RDWR | os.O_CREAT)
+        yield f"write 1,000 bytes to a file and {row}", growth.each(lambda n: (os.write(file, bytes(1000)), call(file, n * 1000)), range(2, 302))
+        os.close(file)
+    run("head -c 8M /dev/urandom > member")
+    yield "ar of a file of 8 MiB", timed("ar rc archive member")
+    run("mkdir small copies && cd small && for n in $(seq 300); do seq 999 > $n; done && sleep 1.2 && cat * >/dev/null")
+    yield "find the holes of a small file that was read", growth.each(holes, [f"small/{n}" for n in range(1, 301)])
+    yield "cp one of them", timed("cp small/* copies") / 300
+    run("rm -r ./*")
+
+
+def holes(path):
+    with open(path, "rb", buffering=0) as file:
+        file.seek(file.seek(0, os.SEEK_DATA), os.SEEK_HOLE)
+
+
 def rivals(directory, _inputs):
     """Two mounts change one directory."""
     os.chdir(directory)
@@ -303,7 +324,7 @@ def rivals(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay}
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
