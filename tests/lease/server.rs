@@ -172,9 +172,10 @@ impl World {
         });
         let newest = sessions.get(&session).map_or(link, |served| served.link.max(link));
         sessions.insert(session, Served { client, link: newest, heard: self.now });
+        // First, as mfsd does: recalls may follow at once.
+        self.send(client, link, Message::Welcome { session, resumed: known.is_some() });
         self.step(Event::Attached(session));
         self.step(Event::Greeted(client as u64));
-        self.send(client, link, Message::Welcome { session, resumed: known.is_some() });
     }
 
     fn begin(&mut self, session: SessionId, client: usize, thread: usize, seq: u64, step: Step) {

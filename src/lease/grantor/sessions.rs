@@ -9,6 +9,9 @@ use smallvec::SmallVec;
 use super::{Action, Grantor, RecallId, Touch};
 use crate::types::{InodeNo, Leases, SessionId};
 
+/// What a client that greets again has not done with by forgetting it: it has yet to tell its opens, and to send what it has kept back.
+const LASTING: Leases = Leases::HANDLE.union(Leases::WRITE_BEHIND);
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct SessionState {
     heard: Duration,
@@ -19,6 +22,8 @@ pub(super) struct SessionState {
     recalled: BTreeMap<InodeNo, SmallVec<[(RecallId, Leases); 1]>>,
     /// The recalls that are not wholly answered: since when, and how many files they wait for.
     asked: BTreeMap<RecallId, (Duration, usize)>,
+    /// The recall that followed its latest greeting, and when it was first asked so without answering since.
+    asked_anew: Option<(RecallId, Duration)>,
 }
 
 /// Since when something is held, for people: two grantors that differ in nothing else are the same.
@@ -49,6 +54,7 @@ impl SessionState {
             files: BTreeMap::new(),
             recalled: BTreeMap::new(),
             asked: BTreeMap::new(),
+            asked_anew: None,
         }
     }
 
@@ -154,8 +160,31 @@ impl Grantor {
     pub(super) fn attach(&mut self, now: Duration, session: SessionId, out: &mut Vec<Action>) {
         let state = self.sessions.entry(session).or_insert_with(|| SessionState::new(now));
         state.heard = now;
-        let files = state.clear();
+        let (mut lasting, mut wanted) = (Vec::new(), Vec::new());
+        for (ino, since) in &state.files {
+            let holders = self.files.get(ino).into_iter().flat_map(|file| &file.holders);
+            let held = holders.filter(|(holder, _)| *holder == session).map(|(_, held)| *held);
+            let held = held.collect::<Leases>() & LASTING;
+            if !held.is_empty() {
+                lasting.push((*ino, held, *since));
+                wanted.push((*ino, held - state.not_asked(*ino, Leases::HANDLE)));
+            }
+        }
+        let unanswered = state.asked_anew.filter(|(recall, _)| state.asked.contains_key(recall));
+        let first = unanswered.map_or(now, |(_, first)| first);
+        let is_asked = wanted.iter().any(|(_, leases)| !leases.is_empty());
+        state.asked_anew = is_asked.then_some((self.last_recall + 1, first));
+        let mut files = state.clear();
+        for (ino, held, since) in &lasting {
+            state.files.insert(*ino, *since);
+            files.remove(ino);
+            let holders = self.files.get_mut(ino).into_iter().flat_map(|file| &mut file.holders);
+            holders.filter(|(holder, _)| *holder == session).for_each(|(_, all)| *all = *held);
+        }
         self.free(session, files, out);
+        // Who greets again and again gets patience anew for one term.
+        self.ask(now.min(first + self.terms.term), session, &wanted, out);
+        lasting.into_iter().for_each(|(ino, ..)| self.admit_on(ino, out));
     }
 
     /// Also while it is being cut: what is answered meanwhile extends its client's term.

@@ -121,6 +121,30 @@ fn a_greeting_frees_what_its_client_forgot() {
 }
 
 #[test]
+fn a_greeting_does_not_free_what_its_client_has_yet_to_tell_of() {
+    for lease in [Leases::HANDLE, Leases::WRITE_BEHIND] {
+        let (mut grantor, touch) = (grantor(None), (ino(1), lease));
+        assert!(grant(&mut grantor, 0, 1, touch) && grant(&mut grantor, 0, 1, (ino(1), A)));
+        grantor.step(at(1), change(7, 2, &[(ino(1), lease | A)]));
+        let asked = grantor.step(at(2), Event::Attached(session(1)));
+        assert_eq!(asked, [Action::Recall(session(1), 2, vec![touch])]);
+        let returned = Event::Returned(session(1), 2, vec![touch]);
+        assert_eq!(grantor.step(at(2), returned), [Action::Admit(7)]);
+    }
+}
+
+#[test]
+fn who_greets_again_and_again_and_returns_nothing_is_cut() {
+    let mut grantor = grantor(None);
+    assert!(grant(&mut grantor, 0, 1, (ino(1), Leases::WRITE_BEHIND)));
+    let is_cut = |now: &u64| {
+        grantor.step(at(*now), Event::Attached(session(1)));
+        grantor.step(at(*now), Event::Tick) == [Action::Cut(session(1))]
+    };
+    assert_eq!((1..60).find(is_cut), Some(1 + TERM.as_secs() + 5));
+}
+
+#[test]
 fn grace_ends_with_the_last_greeting_or_in_time() {
     let event = || change(7, 1, &[(ino(1), A)]);
     let grace = |awaited: &[u64]| Grace { awaited: awaited.iter().copied().collect(), until: TERM };

@@ -173,13 +173,16 @@ impl WriteBehind {
 
     /// The home wants the lease back. Whether that can be given back at once; else it is over `returns`.
     pub fn recall(&self, key: Key, recall: u64, returns: &Returns) -> bool {
-        if self.end(key) {
+        let is_sent = self.end(key);
+        let Some(fs) = self.fs.get().and_then(Weak::upgrade) else { return true };
+        // The home may have been out of reach when it was sent.
+        if is_sent && !fs.backlog.has(key) {
             return true;
         }
-        let Some(fs) = self.fs.get().and_then(Weak::upgrade) else { return true };
         let returns = returns.clone();
         tokio::spawn(async move {
             fs.bring_all_home(key).await;
+            fs.backlog.settle(key).await;
             returns.give_back(recall, vec![(key.1, Leases::WRITE_BEHIND)]);
         });
         false
