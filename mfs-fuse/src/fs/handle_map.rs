@@ -266,6 +266,12 @@ impl HandleMap {
         numbers.iter().filter_map(open).filter(|handle| !handle.is_at_home()).collect()
     }
 
+    /// Whether any of those is not of a directory.
+    pub fn has_files_here(&self, node: NodeId, file: Option<InodeNo>) -> bool {
+        let is_file = |open: &OpenFile| !open.is_directory_here();
+        self.here(node, file).iter().any(|handle| handle.as_open().is_some_and(is_file))
+    }
+
     /// Whether a file may be opened once more without its home.
     pub fn has_room(&self, node: NodeId, home: InodeNo) -> bool {
         let inner = self.inner.lock();

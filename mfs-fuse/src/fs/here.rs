@@ -287,6 +287,10 @@ impl Openings for HandleMap {
             tokio::spawn(bring_all(here));
         }
     }
+
+    fn has_files(&self, node: NodeId) -> bool {
+        self.has_files_here(node, None)
+    }
 }
 
 /// Tells a home of opens, of many at a time: who waits for it does so for a round trip, not for each of them.

@@ -38,7 +38,7 @@ impl MountedFs {
         call: C,
     ) -> Answered<C::Output> {
         let is_served = matches!(backing, Backing::Remote(_));
-        let Some(local) = self.unpassed(node, file).filter(|_| is_served) else {
+        let Some(local) = is_served.then(|| self.unpassed(node, file)).flatten() else {
             return backing.call_leased(origin, call).await;
         };
         let fs = Arc::clone(self);
@@ -63,7 +63,6 @@ impl MountedFs {
 
     /// Whether a file is open in a way that mfsd does not know, or something may have been written to it that mfsd has not.
     fn is_in_use(&self, key: Key) -> bool {
-        let mut opened_here = self.handles.here(key.0, Some(key.1)).into_iter();
         let pages = &self.cache.pages;
         let may_be_stored =
             || pages.is_known(key) && !self.handles.writers_of(key.0, key.1).is_empty();
@@ -71,7 +70,6 @@ impl MountedFs {
             || self.cache.behind.has(key)
             || pages.is_open(key)
             || may_be_stored()
-            || opened_here
-                .any(|handle| handle.as_open().is_some_and(|open| !open.is_directory_here()))
+            || self.handles.has_files_here(key.0, Some(key.1))
     }
 }

@@ -107,6 +107,9 @@ pub trait Openings: Send + Sync + std::fmt::Debug {
 
     /// What a node granted is over: all are told to it, as soon as that can be done. Does not wait.
     fn bring_home(&self, node: NodeId);
+
+    /// Whether any file of a node is open so: it would be lost with the session, if it were removed then.
+    fn has_files(&self, node: NodeId) -> bool;
 }
 
 // === impl Cache ===
@@ -323,7 +326,8 @@ impl LeaseKeeper for Cache {
     }
 
     fn is_wanted(&self, node: NodeId) -> bool {
-        self.node(node).is_wanted(since_boot())
+        let has_files = || self.opens.get().is_some_and(|opens| opens.has_files(node));
+        self.node(node).is_wanted(since_boot()) || has_files()
     }
 }
 
