@@ -70,7 +70,8 @@ impl Contents {
     pub fn write(&self, open: OpenId, from: usize) -> Option<Write> {
         let data = self.data.slice(from.min(self.data.len())..);
         let set = (self.set != SetAttr::default()).then(|| Box::new(self.set.clone()));
-        let is_any = !data.is_empty() || set.is_some();
+        // An empty file gets the time at which it was made, too.
+        let is_any = !data.is_empty() || set.is_some() || (from == 0 && !self.delay.is_zero());
         is_any.then(|| Write { delay: self.delay, set, ..Write::new(open, from as u64, data) })
     }
 }

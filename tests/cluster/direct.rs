@@ -114,6 +114,17 @@ fn files_of_an_overlay_are_changed_without_a_message_and_leave_nothing_open() {
     assert_eq!(run(line), "640\none\ntwo");
 }
 
+/// The attributes of a directory may be leased without its names.
+#[test]
+fn a_name_that_was_made_directly_does_not_outlast_its_renaming() {
+    let cluster = with_consent();
+    let line = "m=/mfs/n2/data/d; cd /data/d; touch keep; sleep 1.2; ls -l $m; touch other; sleep 1.2
+        stat $(yes $m | sed 200q); sleep 0.2; echo old >$m/log; mv log log.1; sleep 1.2; ls -l $m; ls -l $m
+        echo new >$m/log";
+    cluster.node(2).run(line);
+    assert_eq!(cluster.node(2).run("cd /data/d; cat log.1 log"), "old\nnew");
+}
+
 #[test]
 fn a_file_that_is_there_is_written_without_a_message() {
     let cluster = with_consent();

@@ -226,3 +226,17 @@ fn a_program_cannot_tell_what_is_done_later() {
     }
     assert!(sent(n1, "Create") > 200 && n2.daemon_figures()[UNANSWERED] == 0);
 }
+
+#[test]
+fn a_rename_over_a_directory_and_the_time_of_an_empty_file_go_by_what_was_answered() {
+    let program = "import time
+pause()
+for name in 'edED': os.mkdir(name)
+f = os.open('d/f', os.O_WRONLY | os.O_CREAT); os.write(f, b'text')
+print(told(os.rename, 'e', 'd')); os.close(f)
+open('D/f', 'w').close(); os.stat('D/f'); os.unlink('D/f')
+print(told(os.rename, 'E', 'D'))
+os.mkdir('m'); f = os.open('m/stamp', os.O_WRONLY | os.O_CREAT); time.sleep(0.1); os.close(f)
+print(os.stat('m/stamp').st_mtime < os.stat('m/stamp').st_ctime)";
+    assert_eq!(run(&cluster(2), "order", program, || ()), "ENOTEMPTY\ndone\nTrue");
+}

@@ -17,6 +17,8 @@ cases! {
         holes_of_a_new_file_are_read_without_a_message,
         a_hole_is_asked_for_once_while_nobody_writes,
         holes_of_small_files_are_asked_for_only_where_there_are_zeros,
+        a_name_that_is_renamed_beside_others_is_taken_back_all_the_same,
+        root_is_shown_the_attributes_that_a_user_was_not,
         a_directory_that_is_worked_off_is_listed_once;
 }
 
@@ -144,6 +146,22 @@ for name in sorted(os.listdir()):
     let quiet = Quiet::mount(two);
     let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), home.shell(line)));
     assert!(sent["Seek"] < 20, "{sent:?}");
+}
+
+/// The kernel believes the name of a new file for longer than the mount remembers it, and takes that along.
+fn a_name_that_is_renamed_beside_others_is_taken_back_all_the_same(two: &Two<'_>) {
+    let line = "ls -l; echo old > a; stat a; : > $other/x; sleep 1.2; python3 -I -c \"import os; os.rename('a', 'b')\"; sleep 0.1
+        mv $other/b $other/c; echo new > $other/b; read said < b; [ $said = new ]";
+    cost(two, &Quiet::mount(two), line);
+}
+
+/// So many do not come with the attributes of their file.
+fn root_is_shown_the_attributes_that_a_user_was_not(two: &Two<'_>) {
+    two.at_home().shell(
+        ": > f; for n in $(seq 8); do setfattr -n user.$(printf %040d $n) f; done; setfattr -n trusted.own f",
+    );
+    let line = "setpriv --reuid 1000 --regid 1000 --clear-groups getfattr -m - f; getfattr -m - f | grep trusted.own";
+    cost(two, &Quiet::mount(two), line);
 }
 
 fn a_directory_that_is_worked_off_is_listed_once(two: &Two<'_>) {

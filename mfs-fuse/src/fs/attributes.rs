@@ -18,10 +18,13 @@ use super::{MountedFs, Place, Request, acl};
 /// Longest that `df` of a path inside a node waits for that node, before it shows nothing of it.
 const STATFS_PATIENCE: Duration = Duration::from_secs(2);
 
+/// Longest that a path waits for the attributes of the root of a node that was heard of lately.
+const ROOT_PATIENCE: Duration = Duration::from_millis(100);
+
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// Attributes of a file. Those of the top and of node roots never wait for a node.
+    /// Attributes of a file. Those of the top never wait for a node, and those of node roots for a moment at most.
     pub async fn getattr(
         self: &Arc<Self>,
         request: &Request,
@@ -49,7 +52,11 @@ impl MountedFs {
             }
             Subject::NodeRoot(node) => {
                 if self.nodes.is_root_due(node) {
-                    self.refresh_root(request.clone(), node);
+                    let refreshed = self.refresh_root(request.clone(), node);
+                    // Names there may be remembered: the kernel alone decides then who may use them.
+                    if self.cache.node(node).is_valid(since_boot()) {
+                        let _ = tokio::time::timeout(ROOT_PATIENCE, refreshed).await; // it goes on
+                    }
                 }
                 return Ok(self.synthetic_attr(&subject));
             }

@@ -345,7 +345,11 @@ impl MountedFs {
     }
 
     /// Asks for the attributes of a node's root, for the next `stat`; nobody waits for it.
-    fn refresh_root(self: &Arc<Self>, request: Request, node: NodeId) {
+    fn refresh_root(
+        self: &Arc<Self>,
+        request: Request,
+        node: NodeId,
+    ) -> tokio::task::JoinHandle<()> {
         let fs = self.clone();
         tokio::spawn(async move {
             // A node that does not answer keeps the attributes that were last seen.
@@ -358,7 +362,7 @@ impl MountedFs {
             if let Ok(attr) = answer.result {
                 fs.nodes.saw_root(node, attr);
             }
-        });
+        })
     }
 }
 

@@ -333,7 +333,17 @@ impl MountedFs {
         let kernels = ((from.0, &from.1), (to.0, &to.1));
         let (from, to) = ((source.home, &from.1), (target.home, &to.1));
         let cache = self.cache.node(source.node);
-        let [moved, other] = [from, to].map(|(home, name)| cache.file_of(home, name));
+        // The kernel takes its belief in a name along to the new one.
+        let [moved, other] = [from, to].map(|(home, name)| {
+            cache
+                .file_of(home, name)
+                .map(|(_, file)| file)
+                .or_else(|| cache.believed_at(home, name))
+        });
+        if let Some(other) = other {
+            // A directory is replaced only if it is empty, after all that was answered there.
+            self.settle_later(request.asker, (source.node, other)).await?;
+        }
         let change = Changing::begin_rename(
             Arc::clone(&cache),
             (source.reached(), from.1),
@@ -365,11 +375,11 @@ impl MountedFs {
             home,
             name: name.clone(),
         };
-        if let Some((_, file)) = other {
+        if let Some(file) = other {
             let there = exchange.then(|| at(kernels.0.0, from));
             cache.has_renamed(file, to, there.as_ref());
         }
-        if let Some((_, file)) = moved {
+        if let Some(file) = moved {
             cache.has_renamed(file, from, Some(&at(kernels.1.0, to)));
         }
         self.touch_root(request, &source);

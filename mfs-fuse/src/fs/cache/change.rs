@@ -162,7 +162,7 @@ impl Changing {
             if !ended.granted[0].is_empty() {
                 memory.set_attr(&entry.attr);
             }
-            let kept = ended.kept.iter().any(|(ino, _)| *ino == parent);
+            let kept = has_kept_names(ended, parent);
             if kept {
                 memory.change_name(parent, name, Name::Unknown);
             }
@@ -189,7 +189,7 @@ impl Changing {
         }
         let grants = [(parent, answer.leases & Leases::DIRECTORY)];
         self.finish(now, answer, Leases::DIRECTORY, &grants, |memory, ended| {
-            if ended.kept.iter().any(|(ino, _)| *ino == parent) {
+            if has_kept_names(ended, parent) {
                 memory.change_name(parent, name, Name::Absent);
             }
             if !ended.granted[0].is_empty() {
@@ -211,7 +211,7 @@ impl Changing {
             return self.end_refused(now, answer);
         }
         self.finish(now, answer, Leases::DIRECTORY, &[], |memory, ended| {
-            let kept = |parent| ended.kept.iter().any(|(ino, _)| *ino == parent);
+            let kept = |parent| has_kept_names(ended, parent);
             let name = |memory: &mut Memory, (parent, name): (InodeNo, &FileName)| {
                 kept(parent).then(|| memory.name(parent, name)).flatten().unwrap_or(Name::Unknown)
             };
@@ -301,6 +301,11 @@ impl Changing {
             }
         });
     }
+}
+
+/// Whether the names of a directory are leased after a change as before it. Its attributes may be without them.
+fn has_kept_names(ended: &Ended, directory: InodeNo) -> bool {
+    ended.kept.iter().any(|(ino, kept)| *ino == directory && kept.contains(Leases::DIRECTORY))
 }
 
 /// Whether a name that is moved over another is sure to be gone afterwards.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mfs::client::Answered;
 use mfs::types::op::Entry;
-use mfs::types::{FileId, FileName, InodeNo, Leases};
+use mfs::types::{Attr, FileId, FileName, InodeNo, Leases};
 use mfs::wire::features;
 
 use super::change::Changing;
@@ -135,6 +135,11 @@ impl NodeCache {
     /// Whether a user may be answered before the home has done what he asks, which it would not refuse.
     pub(in crate::fs) fn defers(&self, now: Duration, uid: u32) -> bool {
         self.is_deferring(now) && self.trusts(uid)
+    }
+
+    /// Whether a home that does not trust root, nor its group, lets a user change a directory whom the kernel here has let.
+    pub(in crate::fs) fn agrees(&self, uid: u32, directory: &Attr) -> bool {
+        directory.gid != 0 || directory.uid == uid || directory.mode & 0o3 == 0o3 || self.trusts(0)
     }
 
     /// Whether anybody may.

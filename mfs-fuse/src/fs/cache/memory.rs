@@ -198,7 +198,8 @@ impl Memory {
     pub(super) fn xattr_names(&mut self, ino: InodeNo, is_privileged: bool) -> Option<Bytes> {
         let file = self.get(ino)?;
         match file.attr.as_ref().map(|attr| &attr.xattrs) {
-            None | Some(Xattrs::Unknown) => file.xattr_names.clone(),
+            // Who has asked for them may not have been shown all.
+            None | Some(Xattrs::Unknown) => file.xattr_names.clone().filter(|_| !is_privileged),
             Some(told) => told.names(is_privileged),
         }
     }

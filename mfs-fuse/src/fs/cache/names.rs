@@ -10,6 +10,7 @@
 //! Of a symbolic link it asks for the target instead, each time that it follows one (`caps`).
 
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
 use mfs::clock;
@@ -52,6 +53,8 @@ pub struct NamedAt {
 #[derive(Debug, Default)]
 pub(super) struct Names {
     files: HashMap<InodeNo, SmallVec<[Believed; 1]>>,
+    /// The file that was found last by a name, by the hash of that and its directory. It may have lost the name since.
+    by_name: HashMap<u64, InodeNo>,
     /// How many there may be before it is looked which are over.
     room: usize,
 }
@@ -89,17 +92,30 @@ impl Names {
     pub(super) fn shrink(&mut self, now: Instant) {
         self.sort_out(now);
         self.files.shrink_to_fit();
+        self.by_name.shrink_to_fit();
     }
 
     fn sort_out(&mut self, now: Instant) {
         self.files.retain(|_, names| names.iter().any(|name| name.until > now));
-        self.room = 2 * self.files.len();
+        self.by_name.clear();
+        for (file, names) in &self.files {
+            for name in names {
+                let key = self.key(name.at.home, &name.at.name);
+                self.by_name.insert(key, *file);
+            }
+        }
+        self.room = 2 * self.files.len().max(self.by_name.len());
+    }
+
+    fn key(&self, directory: InodeNo, name: &FileName) -> u64 {
+        self.by_name.hasher().hash_one((directory, name))
     }
 
     fn add(&mut self, now: Instant, file: InodeNo, believed: Believed) {
-        if self.files.len() >= self.room.max(MANY) {
+        if self.files.len().max(self.by_name.len()) >= self.room.max(MANY) {
             self.sort_out(now);
         }
+        self.by_name.insert(self.key(believed.at.home, &believed.at.name), file);
         let names = self.files.entry(file).or_default();
         names.retain(|other| other.until > now && other.at != believed.at);
         names.push(believed);
@@ -107,7 +123,13 @@ impl Names {
 
     /// The kernel itself has given the file another name, or none.
     fn renamed(&mut self, file: InodeNo, from: (InodeNo, &FileName), to: Option<&NamedAt>) {
+        let (old, new) = (self.key(from.0, from.1), to.map(|to| self.key(to.home, &to.name)));
         let Some(names) = self.files.get_mut(&file) else { return };
+        // After an exchange it is the other's.
+        if self.by_name.get(&old) == Some(&file) {
+            self.by_name.remove(&old);
+        }
+        self.by_name.extend(new.map(|new| (new, file)));
         let is_from = |at: &NamedAt| at.home == from.0 && at.name == *from.1;
         match to {
             Some(to) => names.iter_mut().filter(|name| is_from(&name.at)).for_each(|name| {
@@ -173,6 +195,16 @@ impl NodeCache {
     /// The names by which the kernel may find a file.
     pub(in crate::fs) fn believed(&self, file: InodeNo) -> Vec<NamedAt> {
         self.inner.lock().names.of(clock::now(), file).cloned().collect()
+    }
+
+    /// The file that the kernel may find by a name, also if that name is not remembered any more.
+    pub(in crate::fs) fn believed_at(
+        &self,
+        directory: InodeNo,
+        name: &FileName,
+    ) -> Option<InodeNo> {
+        let names = &self.inner.lock().names;
+        names.by_name.get(&names.key(directory, name)).copied()
     }
 
     /// The home has said that a name in a directory leads to the file, to a request of `stamp` that was answered with this

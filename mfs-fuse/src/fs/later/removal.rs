@@ -47,6 +47,9 @@ impl MountedFs {
         }
         let before = ((node, home), cache.attr_if_held(now, home));
         let under_way = self.cache.later.begin(before, name, Some(removed))?;
+        if under_way.change.before.as_ref().is_some_and(|before| !cache.agrees(asker.uid, before)) {
+            return None;
+        }
         // The lease is looked at once more: a home that has asked for it meanwhile was not told to wait for this.
         let deferred = Deferred::removal(&cache, since_boot(), at, name, (file.clone(), removed))?;
         let unnaming = Changing::begin_unnaming(Arc::clone(&cache), removed);

@@ -171,6 +171,9 @@ impl MountedFs {
         // A default access control list would decide its mode.
         let before =
             under_way.change.before.as_ref().filter(|before| before.xattrs.lacks_acls())?;
+        if !cache.agrees(asker.uid, before) {
+            return None;
+        }
         // The lease is looked at once more: a home that has asked for it meanwhile was not told to wait for this.
         let deferred = Deferred::creation(&cache, since_boot(), at, name)?;
         let fh = self.handles.reserve();
