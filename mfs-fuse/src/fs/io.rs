@@ -244,7 +244,9 @@ impl MountedFs {
                 Ok(_) => answer.leases,
                 Err(_) => Leases::DATA_ONCE,
             };
-            let leases = if opens() { leases | Leases::HANDLE } else { leases };
+            // Only one that was held when they were read vouches for them.
+            let is_kept = stamp.is_some_and(|stamp| cache.is_still(since_boot(), stamp, open.home));
+            let leases = if is_kept { leases | Leases::HANDLE } else { leases };
             let came = answer.result.as_ref().ok();
             match filling.end(leases, came) {
                 Ok(()) => {

@@ -147,6 +147,7 @@ impl MountedFs {
         let answer = open.backing.call_leased(origin, ask).await;
         if let Some(attr) = attr_in(&answer.changed, open.home) {
             self.cache.behind.granted(&cache, stamp, open.node, answer.leases, attr);
+            self.cache.behind.doubt_attr((open.node, open.home));
             cache.note_attr(since_boot(), stamp, &answer.clone().map(|()| attr.clone()));
         }
         answer.result

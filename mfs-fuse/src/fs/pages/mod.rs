@@ -423,9 +423,9 @@ impl Pages {
         self.files.lock().get(&key).is_some_and(FilePages::is_leased)
     }
 
-    /// Whether pages of a node's files are leased.
+    /// Whether pages of a node's files are kept under any lease.
     pub fn is_holding(&self, node: NodeId) -> bool {
-        self.files.lock().iter().any(|((home, _), file)| *home == node && file.is_leased())
+        self.files.lock().iter().any(|((home, _), file)| *home == node && file.is_protected())
     }
 
     /// Works on a file on a thread that may block, as long as there is something to do.

@@ -330,6 +330,13 @@ impl WriteBehind {
         }
     }
 
+    /// The answer to a lock may be older than a change: the kernel lets both be under way at once.
+    pub(super) fn doubt_attr(&self, key: Key) {
+        if let Some(file) = self.files.lock().get_mut(&key) {
+            file.attr = None;
+        }
+    }
+
     /// What was seen of a file may be old.
     pub(super) fn forget_seen(&self, key: Key) {
         if let Some(file) = self.files.lock().get_mut(&key) {

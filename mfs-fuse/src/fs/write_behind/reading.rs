@@ -88,8 +88,7 @@ impl MountedFs {
         // The reading says what is wrong.
         let _ = self.ask_for_lock(open, &open.origin(asker), nothing).await;
         if let Some(file) = self.cache.behind.files.lock().get_mut(&key) {
-            // The kernel lets others change the file while it is read: the answer may be older than that.
-            (file.attr, file.used) = (None, used);
+            file.used = used;
         }
     }
 

@@ -450,7 +450,7 @@ impl FilePages {
     }
 
     /// Whether nobody changes it without a word.
-    fn is_protected(&self) -> bool {
+    pub(super) fn is_protected(&self) -> bool {
         self.unasked || self.is_leased()
     }
 
