@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use fuser::{BackingId, FileHandle, FopenFlags};
+use mfs::export::as_backer;
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_PASSTHROUGH_OPENS;
 use mfs::types::{Attr, InodeNo};
 use rustix::fs::{AtFlags, StatxFlags};
-use rustix::thread::CapabilitySet;
 
 use crate::fs::handle_map::Fh;
 use crate::fs::{Believed, Keeps, Opened};
@@ -67,6 +67,22 @@ impl Passthrough {
         self.offered.load(Relaxed)
     }
 
+    /// Gives the kernel the local file of an open: its backing id, and the flags of the open. All opens of
+    /// an inode are written with the identity of the first, while that lasts.
+    fn pass(
+        &self,
+        opened: &Opened,
+        register: impl FnOnce(BorrowedFd<'_>) -> io::Result<BackingId>,
+    ) -> Option<(Arc<BackingId>, FopenFlags)> {
+        let local = opened.file.as_ref()?;
+        let flags =
+            if local.keeps_set_id() { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::empty() };
+        let register = |file: BorrowedFd<'_>| {
+            as_backer(local.uid, || register(file)).map_err(io::Error::other)?
+        };
+        Some((self.attach(opened.ino, opened.fh, local.as_fd()?, register)?, flags))
+    }
+
     /// The backing id for one more open of the inode, whose local file is `file`; `register` gives a file
     /// to the kernel. `None`: this open, and every other of its file system, goes through this process.
     pub(crate) fn attach(
@@ -90,7 +106,7 @@ impl Passthrough {
         if !inner.refused.is_empty() && inner.refused.contains(&mount_id(file)?) {
             return None;
         }
-        match without_privileges(|| register(file)) {
+        match register(file) {
             Ok(id) => {
                 let id = Arc::new(id);
                 inner.files.insert(ino, Shared { id: id.clone(), opens: 1 });
@@ -133,13 +149,9 @@ impl Passthrough {
 impl Reply<Opened> for OpenReply<fuser::ReplyOpen> {
     fn succeed(self, opened: Opened) {
         let handle = FileHandle(opened.fh.0);
-        let file = opened.file.as_ref().and_then(|file| file.as_fd());
-        let id = file.and_then(|file| {
-            self.passthrough
-                .attach(opened.ino, opened.fh, file, |file| self.reply.open_backing(file))
-        });
+        let id = self.passthrough.pass(&opened, |file| self.reply.open_backing(file));
         match id {
-            Some(id) => self.reply.opened_passthrough(handle, FopenFlags::empty(), &id),
+            Some((id, flags)) => self.reply.opened_passthrough(handle, flags, &id),
             None => self.reply.opened(handle, flags(opened.keeps)),
         }
     }
@@ -153,15 +165,10 @@ impl Reply<((Attr, Believed), Opened)> for OpenReply<fuser::ReplyCreate> {
     fn succeed(self, ((attr, believed), opened): ((Attr, Believed), Opened)) {
         let time = believed.both();
         let (handle, attr) = (FileHandle(opened.fh.0), file_attr(&attr));
-        let file = opened.file.as_ref().and_then(|file| file.as_fd());
-        let id = file.and_then(|file| {
-            self.passthrough
-                .attach(opened.ino, opened.fh, file, |file| self.reply.open_backing(file))
-        });
-        let none = FopenFlags::empty();
+        let id = self.passthrough.pass(&opened, |file| self.reply.open_backing(file));
         match id {
-            Some(id) => {
-                self.reply.created_passthrough(&time, &attr, GENERATION, handle, none, &id);
+            Some((id, flags)) => {
+                self.reply.created_passthrough(&time, &attr, GENERATION, handle, flags, &id);
             }
             None => {
                 let direct = FopenFlags::FOPEN_DIRECT_IO;
@@ -183,22 +190,6 @@ const fn flags(keeps: Keeps) -> FopenFlags {
         Keeps::Preloads => FopenFlags::FOPEN_KEEP_CACHE.union(FopenFlags::FOPEN_NOFLUSH),
         Keeps::Reads => FopenFlags::FOPEN_KEEP_CACHE,
     }
-}
-
-/// Gives a file to the kernel while this thread lacks the privileges that the kernel would keep with it:
-/// written with them, a file would keep its set-user-id bit, and reserved blocks would be used.
-fn without_privileges<T>(register: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let all = rustix::thread::capabilities(None)?;
-    let mut fewer = all;
-    fewer.effective -= CapabilitySet::FSETID | CapabilitySet::SYS_RESOURCE;
-    rustix::thread::set_capabilities(None, fewer)?;
-    let registered = register();
-    if let Err(error) = rustix::thread::set_capabilities(None, all) {
-        // A thread that goes on without its privileges would fail at random later.
-        tracing::error!(%error, "capabilities could not be restored");
-        std::process::abort();
-    }
-    registered
 }
 
 /// The mount that a file was opened on.

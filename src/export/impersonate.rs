@@ -59,6 +59,22 @@ const IDENTITY: CapabilitySet = CapabilitySet::SETUID.union(CapabilitySet::SETGI
 /// No id: setfsuid(2) refuses it, and so answers the present one.
 const NO_ID: u32 = u32::MAX;
 
+/// Does `work` with the identity by which the kernel is to write a backing file for this user (FUSE_PASSTHROUGH), which is that
+/// of who gives it the file: with root's, set-id bits would stay and reserved blocks would be used.
+///
+/// # Errors
+/// EPERM where the thread may not take on that identity.
+pub fn as_backer<T>(uid: u32, work: impl FnOnce() -> T) -> Result<T, Errno> {
+    let own = Own::of_this_thread()?;
+    let mut fewer = own.capabilities;
+    fewer.effective -= CapabilitySet::FSETID | CapabilitySet::SYS_RESOURCE;
+    let mut guard = Impersonation::of(own)?;
+    guard.take_uid(uid)?;
+    guard.changed.capabilities = true;
+    rustix::thread::set_capabilities(None, fewer)?;
+    Ok(work())
+}
+
 // === impl Impersonation ===
 
 impl Impersonation {
@@ -72,21 +88,25 @@ impl Impersonation {
         if caller.uid == NO_ID || caller.gid == NO_ID || caller.groups.len() > Caller::MAX_GROUPS {
             return Err(Errno::Inval);
         }
-        let own = Own::of_this_thread()?;
-        if ACTING.get() {
-            // Two identities at once would leave the thread with its own while the first is in use.
-            tracing::error!("a thread that acts for one caller was asked to act for another");
-            return Err(Errno::Io);
-        }
-        ACTING.set(true);
         // The guard exists before the first change, so that a failure half way undoes what was done.
-        let mut guard = Self { own, changed: Changed::default(), _not_send: PhantomData };
+        let mut guard = Self::of(Own::of_this_thread()?)?;
         guard.take_groups(caller)?;
         guard.take_gid(caller.gid)?; // before the uid: without it the gid may not be changed any more
         guard.take_uid(caller.uid)?;
         guard.keep_capabilities(caller.capabilities)?;
         guard.take_umask(caller.umask);
         Ok(guard)
+    }
+
+    /// One that has changed nothing yet.
+    fn of(own: Rc<Own>) -> Result<Self, Errno> {
+        if ACTING.get() {
+            // Two identities at once would leave the thread with its own while the first is in use.
+            tracing::error!("a thread that acts for one caller was asked to act for another");
+            return Err(Errno::Io);
+        }
+        ACTING.set(true);
+        Ok(Self { own, changed: Changed::default(), _not_send: PhantomData })
     }
 
     fn take_groups(&mut self, caller: &Caller) -> Result<(), Errno> {

@@ -52,10 +52,13 @@ struct Leased {
 pub struct KernelLease {
     tree: Arc<Tree>,
     file: FileId,
-    /// The description of an open that may have ended since.
-    fd: Arc<OwnedFd>,
+    /// The description of an open that may have ended since. `None` once this is dropped.
+    fd: Option<Arc<OwnedFd>>,
     _slot: FdSlot,
 }
+
+/// Blocks of 512 bytes that take milliseconds to be freed: 16 MiB.
+const MANY_BLOCKS: i64 = 32 << 10;
 
 /// For how many seconds the kernel lets who wants to write wait for a lease (proc_sys_fs(5)); 0: as long as it takes.
 const BREAK_TIME: &str = "/proc/sys/fs/lease-break-time";
@@ -151,7 +154,7 @@ impl Export {
         }
         let (tree, file) = (Arc::clone(&self.tree), open.file().clone());
         tree.opens.note(&file, fd);
-        Some((KernelLease { tree, file, fd: Arc::clone(fd), _slot: slot }, fd))
+        Some((KernelLease { tree, file, fd: Some(Arc::clone(fd)), _slot: slot }, fd))
     }
 }
 
@@ -199,15 +202,25 @@ impl KernelLeases {
 
 impl Drop for KernelLease {
     fn drop(&mut self) {
+        let Some(fd) = self.fd.take() else { return };
         let leases = &self.tree.kernel_leases;
         let setting = leases.setting.lock();
         // The description may be that of an open which goes on.
-        if let Err(error) = sys::set_lease(self.fd.as_fd(), FileLease::None) {
+        if let Err(error) = sys::set_lease(fd.as_fd(), FileLease::None) {
             tracing::debug!(%error, "a lease of the kernel could not be given back");
         }
-        leases.files.lock().remove(&self.fd.as_raw_fd());
+        leases.files.lock().remove(&fd.as_raw_fd());
         drop(setting);
-        self.tree.opens.forget(&self.file, &self.fd);
+        self.tree.opens.forget(&self.file, &fd);
+        Arc::into_inner(fd).into_iter().for_each(close);
+    }
+}
+
+/// With the last descriptor of a removed file all its blocks go, and who gives a lease back has others to answer.
+fn close(fd: OwnedFd) {
+    if rustix::fs::fstat(&fd).is_ok_and(|stat| stat.st_nlink == 0 && stat.st_blocks > MANY_BLOCKS) {
+        // Without a thread it is closed here.
+        let _ = std::thread::Builder::new().name("mfs-closing".to_owned()).spawn(move || drop(fd));
     }
 }
 

@@ -77,6 +77,7 @@ pub use fd_budget::{FdBudget, FdSlot};
 pub use file_id::Seal;
 pub use held::LockRecord;
 pub use hidden::inode_key;
+pub use impersonate::as_backer;
 pub use kernel_lease::{KernelLease, OnWriters};
 pub use local_use::LocalUse;
 pub use mounts::stand_among_descriptors;

@@ -5,6 +5,7 @@
 mod absences;
 mod addresses;
 mod after_pause;
+mod backing;
 mod configuration;
 mod crashes;
 mod crowd;

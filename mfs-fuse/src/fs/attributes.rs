@@ -12,6 +12,7 @@ use mfs::types::{
 
 use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
+use super::known::CAPABILITY_XATTR;
 use super::selection::SELECT_XATTR;
 use super::{MountedFs, Place, Request, acl};
 
@@ -306,10 +307,16 @@ impl MountedFs {
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::Perm).await?;
         self.bring_home(place.node, place.home).await;
+        let is_capability = &name.as_bytes()[..] == CAPABILITY_XATTR;
         let remove = op::RemoveXattr { file: place.file.clone(), name };
         let own = self.change(place.node, place.home);
         let answer = place.backing.call_leased(&origin, remove).await;
         own.end(since_boot(), &answer);
+        // The kernel asks for this in the name of whoever is about to write the file, cut it or give it away (fs/attr.c,
+        // `setattr_prepare`). He need not be let: the home's kernel does the same with that change.
+        if is_capability && answer.result == Err(Errno::Perm) && !request.asker.may_remove_xattr() {
+            return Ok(());
+        }
         answer.result?;
         self.touch_root(request, &place);
         Ok(())

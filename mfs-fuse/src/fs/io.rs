@@ -143,7 +143,7 @@ impl MountedFs {
     ) -> Opened {
         let open = open.into();
         let file = match &place.backing {
-            Backing::Local(local) => local.find(open.number()),
+            Backing::Local(local) => local.find(open.number(), caller.uid),
             Backing::Remote(_) => None,
         };
         let carries = kind == FileKind::Regular && file.is_none();

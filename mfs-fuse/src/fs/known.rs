@@ -28,7 +28,7 @@ use super::selection::STATS_XATTR;
 const NODE_NAME: Duration = Duration::from_secs(1);
 
 /// What a program may do that others may not (capabilities(7)).
-const CAPABILITY_XATTR: &[u8] = b"security.capability";
+pub(super) const CAPABILITY_XATTR: &[u8] = b"security.capability";
 
 /// How the names of access control lists begin (acl(5)).
 const ACL_XATTRS: &[u8] = b"system.posix_acl_";

@@ -23,6 +23,7 @@ use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
 use mfs::types::op::{self, Call, Create, Entry, Listing, Operation, Outcome};
 use mfs::types::{Attr, Caller, Errno, FileId, FileKind, InodeNo, OpenFlags, OpenId};
 use mfs::unwritten::{Look, UnwrittenFiles};
+use rustix::fs::Mode;
 
 use super::backing::{Origin, Terms};
 use super::direct::Direct;
@@ -61,7 +62,11 @@ pub enum Changes {
 
 /// An open local file, for the kernel.
 #[derive(Debug)]
-pub struct LocalOpen(OpenFile);
+pub struct LocalOpen {
+    file: OpenFile,
+    /// The user who has opened it.
+    pub uid: u32,
+}
 
 /// An operation that was taken apart already; its answer is as it came.
 pub(super) struct Whole(pub(super) Operation);
@@ -87,7 +92,17 @@ impl Call for Whole {
 impl LocalOpen {
     /// The file's descriptor, if it is one that the kernel may be given.
     pub fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        self.0.as_fd()
+        self.file.as_fd()
+    }
+
+    /// Whether what is written is to come to the mount: root leaves the set-id bits of a file, and the kernel would take them away
+    /// whoever writes (`export::as_backer`).
+    pub fn keeps_set_id(&self) -> bool {
+        let has_bits = |fd| {
+            let mode = rustix::fs::fstat(fd).map(|stat| Mode::from_raw_mode(stat.st_mode));
+            mode.is_ok_and(|mode| mode.intersects(Mode::SUID | Mode::SGID))
+        };
+        self.uid == 0 && self.file.access().writes() && self.as_fd().is_some_and(has_bits)
     }
 }
 
@@ -318,9 +333,9 @@ impl Local {
         OpenId::new(self.last_open.fetch_add(1, Relaxed) + 1).unwrap_or(OpenId::FIRST)
     }
 
-    /// The open file, to be given to the kernel.
-    pub fn find(&self, open: OpenId) -> Option<LocalOpen> {
-        self.opens.find(open).map(LocalOpen)
+    /// The file that a user has open, to be given to the kernel.
+    pub fn find(&self, open: OpenId, uid: u32) -> Option<LocalOpen> {
+        self.opens.find(open).map(|file| LocalOpen { file, uid })
     }
 
     /// Lets go of mounts below the tree that nothing has used for so long.
@@ -355,7 +370,7 @@ impl Local {
             return None;
         }
         MOUNT_DIRECT_OPERATIONS.count(&Operation::Open(open.clone()));
-        self.find(open.open)
+        self.find(open.open, caller.uid)
     }
 
     /// Closes what mfsd does not know of, unless that might have to wait; see [`Export::release_at_once`].

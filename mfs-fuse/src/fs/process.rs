@@ -95,6 +95,10 @@ const MAKES: [i64; 6] = [
 ];
 const REMOVES: [i64; 3] = [libc::SYS_unlink, libc::SYS_unlinkat, libc::SYS_rmdir];
 
+/// Those that remove an extended attribute. The last are removexattrat, and the first three for programs of 32 bits.
+const REMOVES_XATTR: [i64; 7] =
+    [libc::SYS_removexattr, libc::SYS_lremovexattr, libc::SYS_fremovexattr, 466, 235, 236, 237];
+
 /// Those that list a directory. The last two are the same for programs of 32 bits.
 const LISTS: [i64; 4] = [libc::SYS_getdents, libc::SYS_getdents64, 141, 220];
 
@@ -204,6 +208,13 @@ impl Asker {
     /// Whether the thread is in lseek(2). `false` also where it cannot be read.
     pub fn is_in_seek(self) -> bool {
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| call == libc::SYS_lseek)
+    }
+
+    /// Whether the thread is in removexattr(2) or its like. Where that cannot be read: whether it is root, as the kernel lets nobody
+    /// else remove a file's capabilities.
+    pub fn may_remove_xattr(self) -> bool {
+        let call = (self.tid != 0).then(|| self.system_call()).flatten();
+        call.map_or(self.uid == 0, |(call, _)| REMOVES_XATTR.contains(&call))
     }
 
     /// Whether the thread opens, makes, renames or removes something, which tells it no attributes. `false` also where it cannot

@@ -69,10 +69,15 @@ impl<T: Tree> Opens<T> for OpensOf<'_, T> {
             self.coherence.let_length_go(self.session.id, ino);
         }
         let ino = held.as_ref().and_then(|held| held.ino);
+        let is_guarded = ino.is_some_and(|ino| self.coherence.is_read_by(self.session.id, ino));
+        let is_removed = is_guarded && held.as_ref().is_some_and(|held| T::is_removed(&held.file));
         drop(held); // closed outside the lock
         if let Some(ino) = ino {
             let writes = || self.session.opens.lock().writes(ino);
             self.coherence.closed(self.session.id, ino, writes);
+            if is_removed && self.session.opens.lock().of_file(ino).is_none() {
+                self.coherence.ask_reader(self.session.id, ino);
+            }
         }
     }
 

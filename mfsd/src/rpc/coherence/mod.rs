@@ -21,6 +21,7 @@ mod guards;
 mod holds;
 mod kept_back;
 mod picture;
+mod removed;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -272,7 +273,8 @@ impl Coherence {
                     None => Event::Noticed(touches),
                 }
             });
-            others.extend(direct.extract_if(.., |changed| self.is_guarded_for_own(changed)));
+            // Else the blocks of a file that it has removed would stay in use.
+            others.extend(direct.extract_if(.., |c| !c.names && self.is_read_by_own(c.ino)));
         }
         if others.is_empty() && own.is_empty() {
             return;
@@ -286,17 +288,6 @@ impl Coherence {
         });
         // After what is asked back, so that who looks does not look at what it remembers.
         others.iter().filter(|changed| !changed.names).for_each(|c| self.grew_unasked(c.ino));
-    }
-
-    /// Whether a file is open here so that the mount which has changed it may open it unasked. That lease is asked back as after a
-    /// change by others: else the blocks of a removed file would stay in use.
-    fn is_guarded_for_own(&self, changed: &Changed) -> bool {
-        let inner = self.inner.lock();
-        let own = inner.claims.own_session();
-        let holders = || inner.grantor.holders_of(changed.ino).into_iter();
-        !changed.names
-            && holders()
-                .any(|held| Some(held.session) == own && held.leases.contains(Leases::HANDLE))
     }
 
     /// Somebody who asks nobody may have looked at what others keep changed of a file.

@@ -380,6 +380,9 @@ impl<T: Tree> Job<T> {
         self.dispatch.take_back_handles(&self.session, &self.operation);
         let effects = self.effects();
         let mut victims = self.dispatch.victims(&effects);
+        let unnamed = victims.iter().filter(|(_, leases)| leases.contains(Leases::HANDLE));
+        unnamed
+            .for_each(|(ino, _)| self.dispatch.coherence.ask_other_readers(self.session.id, *ino));
         victims.extend(self.dispatch.opened_unasked(&effects));
         victims.extend(self.dispatch.opened_alone(&effects));
         drop(effects);
