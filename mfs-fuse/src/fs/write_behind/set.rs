@@ -97,7 +97,9 @@ impl WriteBehind {
         if file.batch.is_none() {
             file.look(since_boot(), key, cache, &self.seen_bytes);
         }
-        let attr = file.attr.as_ref().filter(|attr| may_wait(set, attr, defers))?;
+        // An access control list changes with the mode, and is asked for past what is kept back.
+        let defers = |attr: &Attr| defers && attr.xattrs.lacks(Xattrs::ACL);
+        let attr = file.attr.as_ref().filter(|attr| may_wait(set, attr, defers(attr)))?;
         if file.batch.is_none() {
             // It is about to be written.
             let writer = writer().filter(|handle| writes_behind(handle))?;
@@ -158,10 +160,8 @@ fn writes_behind(handle: &Handle) -> bool {
 /// there looks at it unasked.
 pub(in crate::fs) fn may_wait(set: &SetAttr, attr: &Attr, defers: bool) -> bool {
     let is_given = |time: Option<SetTime>| time != Some(SetTime::Now); // by the clock of the home
-    // An access control list changes with the mode, and is asked for past what is kept back.
-    let is_alone = |mode| mode & SET_ID == 0 && attr.xattrs.lacks(Xattrs::ACL);
     set.size.is_none()
-        && set.mode.is_none_or(|mode| mode == attr.mode || (defers && is_alone(mode)))
+        && set.mode.is_none_or(|mode| mode == attr.mode || (defers && mode & SET_ID == 0))
         && set.uid.is_none_or(|uid| uid == attr.uid || defers)
         && set.gid.is_none_or(|gid| gid == attr.gid || defers)
         && attr.mode & SET_ID == 0
