@@ -16,7 +16,14 @@ fn rights_are_those_that_the_writer_has_at_home() {
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n1.run("cd /data && echo x >set-id && chmod 4755 set-id && echo y >>/mfs/n1/data/set-id");
     assert_eq!(n1.run("stat -c %a /data/set-id"), "4755", "root leaves the bit");
-    for (node, change) in [(n1, "echo y >>f"), (n1, "chgrp 1000 f"), (n2, "truncate -s 1 f")] {
+    for node in [n1, n2] {
+        n1.run("chmod 4777 /mfs/n1/data/set-id");
+        node.run(&format!("{USER} sh -c 'echo z >>/mfs/n1/data/set-id'"));
+        assert_eq!(n1.run("stat -c %a /data/set-id"), "777", "a user takes it away");
+    }
+    for (node, change) in
+        [(n1, "echo y >>f"), (n1, "chgrp 1000 f"), (n2, "truncate -s 1 f"), (n2, "echo y >>f")]
+    {
         n1.run(
             "cd /data && rm -f f && echo x >f && chown 1000:0 f &&
             setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 f",
