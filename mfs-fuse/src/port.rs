@@ -22,7 +22,7 @@ use crate::fs::{
 use crate::passthrough::{OpenReply, Passthrough};
 use crate::reply::{self, AttrReply, Reply};
 
-/// Most bytes that a thread which reads requests copies or allocates: about a millisecond.
+/// Most bytes that a thread which reads requests copies or allocates: as many as one write has.
 const BRIEF: u64 = 1 << 20;
 
 /// The kernel's port to a mounted cluster.

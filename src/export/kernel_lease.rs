@@ -57,7 +57,7 @@ pub struct KernelLease {
     _slot: FdSlot,
 }
 
-/// Blocks of 512 bytes that take milliseconds to be freed: 16 MiB.
+/// Blocks of 512 bytes from which on freeing them is left to a thread of its own: 16 MiB.
 const MANY_BLOCKS: i64 = 32 << 10;
 
 /// For how many seconds the kernel lets who wants to write wait for a lease (proc_sys_fs(5)); 0: as long as it takes.

@@ -344,7 +344,7 @@ impl MountedFs {
         }
     }
 
-    /// Asks for the attributes of a node's root, for the next `stat`; nobody waits for it.
+    /// Asks for the attributes of a node's root, for the next `stat`; that goes on whether it is waited for or not.
     fn refresh_root(
         self: &Arc<Self>,
         request: Request,

@@ -1,5 +1,4 @@
-//! Seeking the end of a file while what was written there is kept back, as libtiff does before each strip, and whoever asks
-//! ftell(3) how long it is.
+//! Seeking the end of a file while what was written there is kept back, as does whoever asks ftell(3) how long it is.
 //!
 //! The kernel asks for all attributes then, but goes by the length alone (fs/fuse/file.c, `fuse_file_llseek`). That is known here.
 //! Times and blocks are not: so it may believe the answer for no time, and who asks by stat(2) waits for the home.
