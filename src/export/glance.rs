@@ -6,7 +6,7 @@
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, StatxFlags};
 use rustix::io::Errno as Failed;
 
 use super::Export;
@@ -127,7 +127,11 @@ impl Tree {
             // What is not in memory, or a mount: one that is in use need not be looked for in the kernel's list.
             Err(Failed::XDEV | Failed::AGAIN) => {
                 let fd = open(CONFINED - ResolveFlags::NO_XDEV).ok()?;
-                let mount = self.mounts.at_hand_by_id(stat(fd.as_fd()).ok()?.stx_mnt_id)?;
+                // Without asking its file system, which may be one that does not answer.
+                let unasked =
+                    AtFlags::EMPTY_PATH | AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC;
+                let found = rustix::fs::statx(&fd, c"", unasked, StatxFlags::MNT_ID).ok()?;
+                let mount = self.mounts.at_hand_by_id(found.stx_mnt_id)?;
                 self.admit(fd, &mount, Reached::Mount).ok()?
             }
             Err(Failed::NOENT) => return Some(Err(Errno::NoEnt)),

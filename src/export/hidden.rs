@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Dir, Mode, OFlags, Statx};
+use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, Statx, StatxFlags};
 
 use super::mounts::{path_of, stat};
 use super::pinned::InodeKey;
@@ -32,8 +32,12 @@ struct Known {
     files: HashSet<InodeKey>,
     /// Names that lead to hidden files, by directory: they stay hidden while the file is replaced.
     names: HashMap<InodeKey, HashSet<OsString>>,
+    /// Directories and links on the way to those, by directory: under another name they would lead to what is not hidden any more.
+    ways: HashMap<InodeKey, HashSet<InodeKey>>,
     /// What to look at to see that something has changed.
     watched: Vec<(OwnedFd, Stamp)>,
+    /// The same of the directories of hidden paths, by their paths: they may be made, replaced or mounted later.
+    parents: Vec<(PathBuf, Option<Stamp>)>,
     /// Keeps hidden files in memory: some file systems number a file anew when it comes back into it.
     #[allow(dead_code)] // held for what it keeps alive
     held: Vec<OwnedFd>,
@@ -63,6 +67,9 @@ impl Hidden {
 
     /// Most files of hidden directories that are known one by one. The state directory has some dozens.
     const MOST_FILES: usize = 16_384;
+
+    /// Most symbolic links that the kernel follows on one path (path_resolution(7)).
+    const MOST_LINKS: usize = 40;
 
     /// Hides the directories `trees` with all that is in them, and the files and directories `paths`.
     ///
@@ -107,6 +114,16 @@ impl Hidden {
         known.names.get(&inode_key(parent)).is_some_and(|names| names.contains(name))
     }
 
+    /// Whether `name` in the directory `fd`, which has these attributes, is on the path to something hidden.
+    pub(super) fn leads_there(&self, (fd, parent): (BorrowedFd<'_>, &Statx), name: &OsStr) -> bool {
+        if !self.known.read().ways.contains_key(&inode_key(parent)) {
+            return false;
+        }
+        self.refresh(false);
+        let Some((child, ..)) = stamp_at(fd, name, AtFlags::SYMLINK_NOFOLLOW) else { return false };
+        self.known.read().ways.get(&inode_key(parent)).is_some_and(|way| way.contains(&child))
+    }
+
     /// Whether the directory with these attributes holds something hidden.
     pub(super) fn is_beside_hidden(&self, parent: &Statx) -> bool {
         self.known.read().names.contains_key(&inode_key(parent))
@@ -123,7 +140,9 @@ impl Hidden {
             let same = |(fd, stamp): &(OwnedFd, Stamp)| {
                 stat(fd.as_fd()).is_ok_and(|now| stamp_of(&now) == *stamp)
             };
-            if known.watched.iter().all(same) {
+            let is_as_before =
+                |(path, stamp): &(PathBuf, _)| stamp_at(CWD, path, AtFlags::empty()) == *stamp;
+            if known.watched.iter().all(same) && known.parents.iter().all(is_as_before) {
                 drop(known);
                 self.known.write().checked = crate::clock::now();
                 return;
@@ -146,10 +165,13 @@ impl Known {
         let mut known = Self {
             files: HashSet::new(),
             names: HashMap::new(),
+            ways: HashMap::new(),
             watched: Vec::new(),
+            parents: Vec::new(),
             held: Vec::new(),
             checked: crate::clock::now(),
         };
+        trees.iter().chain(paths).for_each(|path| known.note_way(path));
         for tree in trees {
             let fd = open_path(tree)?;
             known.hide_name_of(tree, fd.as_fd())?;
@@ -179,15 +201,30 @@ impl Known {
         Ok(())
     }
 
+    /// Notes each step of a path as far as it exists, with those of the symbolic links on it.
+    fn note_way(&mut self, path: &Path) {
+        let (mut paths, mut links) = (vec![path.to_owned()], 0..Hidden::MOST_LINKS);
+        while let Some(path) = paths.pop() {
+            for (step, parent) in path.ancestors().zip(path.ancestors().skip(1)) {
+                let Some((directory, ..)) = stamp_at(CWD, parent, AtFlags::empty()) else {
+                    continue;
+                };
+                let found = stamp_at(CWD, step, AtFlags::SYMLINK_NOFOLLOW).map(|(file, ..)| file);
+                self.ways.entry(directory).or_default().extend(found);
+                let target = std::fs::read_link(step).ok().filter(|_| links.next().is_some());
+                paths.extend(target.map(|target| parent.join(target)));
+            }
+        }
+    }
+
     /// A path that may not exist yet is hidden by name, and its directory is watched.
     fn watch_parent(&mut self, path: &Path) {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return };
-        if let Ok(fd) = open_path(parent)
-            && let Ok(stat) = stat(fd.as_fd())
-        {
-            self.names.entry(inode_key(&stat)).or_default().insert(name.to_owned());
-            self.watched.push((fd, stamp_of(&stat)));
+        let stamp = stamp_at(CWD, parent, AtFlags::empty());
+        if let Some((directory, ..)) = stamp {
+            self.names.entry(directory).or_default().insert(name.to_owned());
         }
+        self.parents.push((parent.to_owned(), stamp));
     }
 
     /// Hides the directory and all that is in it, on whatever file system.
@@ -228,6 +265,12 @@ pub fn inode_key(stat: &Statx) -> InodeKey {
 
 fn stamp_of(stat: &Statx) -> Stamp {
     (inode_key(stat), stat.stx_ctime.tv_sec, stat.stx_ctime.tv_nsec)
+}
+
+fn stamp_at(from: BorrowedFd<'_>, path: impl AsRef<Path>, flags: AtFlags) -> Option<Stamp> {
+    let flags = flags | AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC;
+    let found = rustix::fs::statx(from, path.as_ref(), flags, StatxFlags::INO | StatxFlags::CTIME);
+    found.ok().as_ref().map(stamp_of)
 }
 
 fn open_path(path: &Path) -> Result<OwnedFd, Errno> {

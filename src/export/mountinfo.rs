@@ -62,6 +62,10 @@ const KERNEL_VIEWS: &[&str] = &[
     "tracefs",
 ];
 
+/// Beginnings of the types of file systems that another machine or a process serves.
+const SERVED: &[&str] =
+    &["9p", "afs", "beegfs", "ceph", "cifs", "fuse", "gpfs", "lustre", "nfs", "smb", "virtiofs"];
+
 // === impl MountLine ===
 
 impl MountLine {
@@ -88,6 +92,11 @@ impl MountLine {
         let fs_type = self.fs_type.as_str();
         let of_a_user = fs_type.starts_with("fuse") && !self.has_option("user_id=0");
         !(KERNEL_VIEWS.contains(&fs_type) || is_mfs(fs_type) || of_a_user)
+    }
+
+    /// Whether another machine or a process serves it.
+    pub(super) fn is_served(&self) -> bool {
+        SERVED.iter().any(|kind| self.fs_type.starts_with(kind))
     }
 
     /// Whether the file system has this option.

@@ -183,13 +183,21 @@ impl Mounts {
     /// mounted. Decided from the kernel's list, before anything mounted is touched.
     ///
     /// # Errors
-    /// ENOENT if nothing is mounted there any more.
-    pub(super) fn cross(&self, parent: BorrowedFd<'_>, name: &FileName) -> Result<Crossing, Errno> {
+    /// ENOENT if nothing is mounted there any more; EXDEV if another machine or process serves it, unless one `may_wait`.
+    pub(super) fn cross(
+        &self,
+        parent: BorrowedFd<'_>,
+        name: &FileName,
+        may_wait: bool,
+    ) -> Result<Crossing, Errno> {
         let place = path_of(parent)?.join(name.as_os());
         let lines = mountinfo::read()?;
         let line = mountinfo::at(&lines, &place).ok_or(Errno::NoEnt)?;
         if !line.may_be_entered() {
             return Ok(Crossing::Barred(line.key()));
+        }
+        if !may_wait && line.is_served() {
+            return Err(Errno::XDev);
         }
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(parent, name.as_os(), flags, Mode::empty())?;

@@ -56,7 +56,7 @@ impl Export {
             FileKind::Directory | FileKind::Symlink => return Err(Errno::Inval),
         };
         let (major, minor): DeviceNumber = make.device;
-        self.make(caller, &make.parent, &make.name, |parent, name| {
+        self.make(caller, (&make.parent, &make.name), make.kind, |parent, name| {
             let device = makedev(major, minor);
             Ok(rustix::fs::mknodat(&parent.fd, name.as_os(), kind, mode(make.mode), device)?)
         })
@@ -69,7 +69,7 @@ impl Export {
         name: &FileName,
         bits: u16,
     ) -> Result<Entry, Errno> {
-        self.make(caller, parent, name, |parent, name| {
+        self.make(caller, (parent, name), FileKind::Directory, |parent, name| {
             Ok(rustix::fs::mkdirat(&parent.fd, name.as_os(), mode(bits))?)
         })
     }
@@ -87,7 +87,7 @@ impl Export {
         if target.contains(&0) {
             return Err(Errno::Inval);
         }
-        self.make(caller, parent, name, |parent, name| {
+        self.make(caller, (parent, name), FileKind::Symlink, |parent, name| {
             Ok(rustix::fs::symlinkat(target, &parent.fd, name.as_os())?)
         })
     }
@@ -124,6 +124,10 @@ impl Export {
     ) -> Result<(), Errno> {
         let parent = self.tree.find_dir(parent)?;
         self.refuse_hidden(&parent, name)?;
+        // A symbolic link on the way; a directory there is not empty.
+        if !directory {
+            self.refuse_to_uncover(&parent, name)?;
+        }
         let flags = if directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
         let _as_caller = Impersonation::begin(caller)?;
         Ok(rustix::fs::unlinkat(&parent.fd, name.as_os(), flags)?)
@@ -134,6 +138,8 @@ impl Export {
         let new_parent = self.tree.find_dir(&rename.new_parent)?;
         self.refuse_hidden(&parent, &rename.name)?;
         self.refuse_to_make_hidden(&new_parent, &rename.new_name)?;
+        self.refuse_to_uncover(&parent, &rename.name)?;
+        self.refuse_to_uncover(&new_parent, &rename.new_name)?;
         let flags = [
             (RenameFlags::NOREPLACE, KernelRename::NOREPLACE),
             (RenameFlags::EXCHANGE, KernelRename::EXCHANGE),
@@ -253,12 +259,12 @@ impl Export {
         Ok((open, self.tree.entry(&node)?))
     }
 
-    /// Makes something, and answers what is now under the name.
+    /// Makes something, and answers what is now under the name, if that is of this kind. It was made in any case.
     fn make(
         &self,
         caller: &Caller,
-        parent: &FileId,
-        name: &FileName,
+        (parent, name): (&FileId, &FileName),
+        kind: FileKind,
         make: impl FnOnce(&Found, &FileName) -> Result<(), Errno>,
     ) -> Result<Entry, Errno> {
         let parent = self.tree.find_dir(parent)?;
@@ -268,7 +274,18 @@ impl Export {
             make(&parent, name)?;
         }
         // With the right to search established by having made it.
-        self.tree.entry(&self.tree.step_permitted(&parent, name)?)
+        match self.tree.step_permitted(&parent, name).and_then(|node| self.tree.entry(&node)) {
+            Ok(entry) if entry.attr.kind == kind => Ok(entry),
+            Ok(_) | Err(Errno::NoEnt) => self.tree.entry_of_gone(&parent, kind),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Refuses to take away a name on the path to something hidden, as if something were mounted there.
+    fn refuse_to_uncover(&self, parent: &Found, name: &FileName) -> Result<(), Errno> {
+        let leads_there =
+            self.tree.hidden.leads_there((parent.as_fd(), &parent.stat), name.as_os());
+        if leads_there { Err(Errno::Busy) } else { Ok(()) }
     }
 
     /// Refuses to change a name that is hidden, or leads to something hidden.

@@ -13,6 +13,7 @@ use rustix::fs::{FileType, RawDir, SeekFrom};
 use super::hidden::Reached;
 use super::impersonate::Impersonation;
 use super::mounts::Mount;
+use super::numbers::Identity;
 use super::open_file::{Body, OpenFile};
 use super::sys;
 use super::tree::{Found, Node, Tree};
@@ -43,7 +44,7 @@ impl OpenFile {
     /// `attributes`, each entry is looked up, if the caller may search the directory.
     ///
     /// # Errors
-    /// Those of getdents64(2); ENOTDIR; EINVAL for a cookie that cannot be.
+    /// Those of getdents64(2); ENOTDIR; EINVAL for a cookie that cannot be; a lack of descriptors or memory.
     pub fn read_dir(
         &self,
         caller: &Caller,
@@ -69,7 +70,7 @@ impl OpenFile {
                 read_entries(fd, cookie, limit)?
             };
             let last = raw.last().map(|entry| entry.cookie);
-            let listing = self.complete_all(&directory, raw, end, attributes);
+            let listing = self.complete_all(&directory, raw, end, attributes)?;
             match last {
                 // All of them were hidden or vanished: without an entry there is no cookie to go on by.
                 Some(last) if listing.entries.is_empty() && !end => cookie = last,
@@ -84,27 +85,25 @@ impl OpenFile {
         raw: Vec<RawEntry>,
         end: bool,
         attributes: bool,
-    ) -> Listing {
+    ) -> Result<Listing, Errno> {
         let tree = &self.0.tree;
         let mut entries = Vec::with_capacity(raw.len());
         let mut bytes = 0;
         let suspects = (!attributes).then(|| tree.hidden.suspects(&directory.stat));
-        for mut entry in raw {
+        for entry in raw {
             if bytes > LARGEST {
-                return Listing { entries, end: false };
+                return Ok(Listing { entries, end: false });
             }
             if tree.hides(directory, &entry.name) {
                 continue;
             }
-            if suspects.as_ref().is_some_and(|is_suspect| is_suspect(entry.ino)) {
-                entry.kind = None;
-            }
-            if let Some(entry) = complete(tree, directory, entry, attributes) {
+            let is_suspect = suspects.as_ref().is_some_and(|is_suspect| is_suspect(entry.ino));
+            if let Some(entry) = complete(tree, directory, entry, (attributes, is_suspect))? {
                 bytes += size_of(&entry);
                 entries.push(entry);
             }
         }
-        Listing { entries, end }
+        Ok(Listing { entries, end })
     }
 
     fn directory(&self, fd: &OwnedFd, mount: &Arc<Mount>) -> Result<Found, Errno> {
@@ -141,30 +140,39 @@ fn read_entries(fd: &OwnedFd, cookie: u64, limit: usize) -> Result<(Vec<RawEntry
     Ok((entries, true))
 }
 
-/// Adds what the directory itself does not hold; `None` if the entry vanished, or is hidden.
-fn complete(tree: &Tree, directory: &Found, raw: RawEntry, attributes: bool) -> Option<DirEntry> {
-    let RawEntry { name, kind, cookie, .. } = raw;
-    if !attributes && let Some(kind) = kind {
-        let ino = tree.number_of_name(directory, &name)?;
-        return Some(DirEntry {
-            name,
-            kind,
-            ino,
-            cookie,
-            entry: None,
-            unleased: false,
-            target: None,
-        });
-    }
-    let mut node = tree.step_permitted(directory, &name).ok()?;
-    if attributes {
-        tree.watch_listed(&mut node);
-    }
-    let entry = tree.entry(&node).ok()?;
-    let (kind, ino) = (entry.attr.kind, entry.attr.ino);
-    let entry = attributes.then_some(entry);
-    let target = entry.as_ref().and_then(|entry| target_of(&node, &entry.attr));
-    Some(DirEntry { name, kind, ino, cookie, entry, unleased: false, target })
+/// Adds what the directory itself does not hold; `None` if the entry vanished, or is hidden, as a suspect may be. One that cannot
+/// be looked at is listed all the same, or it would be taken for absent: who looks it up is told why.
+fn complete(
+    tree: &Tree,
+    directory: &Found,
+    raw: RawEntry,
+    (attributes, is_suspect): (bool, bool),
+) -> Result<Option<DirEntry>, Errno> {
+    let RawEntry { name, kind, cookie, ino } = raw;
+    let found = match kind.filter(|_| !attributes && !is_suspect) {
+        Some(kind) => tree
+            .number_of_name(directory, &name, Tree::step_listed)
+            .map(|ino| (kind, ino, None, None)),
+        None => tree.step_listed(directory, &name).and_then(|mut node| {
+            if attributes {
+                tree.watch_listed(&mut node);
+            }
+            let entry = tree.entry(&node)?;
+            let target = attributes.then(|| target_of(&node, &entry.attr)).flatten();
+            Ok((entry.attr.kind, entry.attr.ino, attributes.then_some(entry), target))
+        }),
+    };
+    let (kind, ino, entry, target) = match found {
+        Ok(found) => found,
+        Err(Errno::NoEnt) => return Ok(None),
+        Err(errno @ (Errno::MFile | Errno::NFile | Errno::NoMem)) => return Err(errno),
+        Err(_) => {
+            let ino = tree.numbers.of(&Identity::Inode(directory.mount.key.fs, ino, (0, 0)));
+            // Mostly it is a mount point.
+            (kind.unwrap_or(FileKind::Directory), ino, None, None)
+        }
+    };
+    Ok(Some(DirEntry { name, kind, ino, cookie, entry, unleased: false, target }))
 }
 
 /// What a symbolic link says, which ls(1), tar(1) and their like ask for next. Not if its time of access would tell of it: who

@@ -284,6 +284,17 @@ impl Tree {
         self.admit_child(parent, name, self.open_child(parent, name))
     }
 
+    /// The same for a listing, which on one machine does not wait for what is mounted in its directory.
+    ///
+    /// # Errors
+    /// EXDEV where that is served by another machine or process.
+    pub(super) fn step_listed(&self, parent: &Found, name: &FileName) -> Result<Node, Errno> {
+        match self.open_child(parent, name) {
+            Err(Errno::XDev) if !self.hides(parent, name) => self.cross(parent, name, false),
+            opened => self.admit_child(parent, name, opened),
+        }
+    }
+
     fn admit_child(
         &self,
         parent: &Found,
@@ -295,16 +306,16 @@ impl Tree {
             Ok(_) | Err(Errno::XDev) if self.hides(parent, name) => Err(Errno::NoEnt),
             // Without openat2 the kernel could not be asked to stop before a mount.
             Ok(fd) if !self.abilities.openat2 && !parent.mount.holds(fd.as_fd())? => {
-                self.cross(parent, name)
+                self.cross(parent, name, true)
             }
             Ok(fd) => Ok(Node::File(self.admit(fd, &parent.mount, Reached::Name)?)),
-            Err(Errno::XDev) => self.cross(parent, name),
+            Err(Errno::XDev) => self.cross(parent, name, true),
             Err(errno) => Err(errno),
         }
     }
 
-    fn cross(&self, parent: &Found, name: &FileName) -> Result<Node, Errno> {
-        match self.mounts.cross(parent.as_fd(), name)? {
+    fn cross(&self, parent: &Found, name: &FileName, may_wait: bool) -> Result<Node, Errno> {
+        match self.mounts.cross(parent.as_fd(), name, may_wait)? {
             Crossing::Barred(place) => Ok(Node::Barred(place)),
             Crossing::Into(fd, mount) => Ok(Node::File(self.admit(fd, &mount, Reached::Mount)?)),
         }
@@ -365,6 +376,16 @@ impl Tree {
     /// Id and attributes of what was found.
     pub(super) fn entry(&self, node: &Node) -> Result<Entry, Errno> {
         Ok(Entry { file: self.file_id(node)?, attr: self.whole_attr(node)? })
+    }
+
+    /// Id and attributes for something that was made in a directory and removed at once by somebody else. Like any id of a removed
+    /// file it is stale.
+    pub(super) fn entry_of_gone(&self, parent: &Found, kind: FileKind) -> Result<Entry, Errno> {
+        let index = rand::random();
+        let ino = self.numbers.of(&Identity::Inode(parent.mount.key.fs, index, (0, 0)));
+        let like = attr_of(&parent.stat, ino, &parent.mount.noatime)?;
+        let attr = Attr { kind, mode: 0, nlink: 0, size: 0, blocks: 0, ..like };
+        Ok(Entry { file: self.seal.seal(&FileRef::Pinned { life: 0, index })?, attr })
     }
 
     /// [`Self::attr`], with a summary of the extended ones.
@@ -458,18 +479,26 @@ impl Tree {
         }
     }
 
-    /// The number of a name in a directory, for a listing without attributes; `None` if it vanished.
-    pub(super) fn number_of_name(&self, parent: &Found, name: &FileName) -> Option<InodeNo> {
+    /// The number of a name in a directory; where that takes a closer look, of what `step` finds.
+    ///
+    /// # Errors
+    /// ENOENT if it vanished; those of `step`.
+    pub(super) fn number_of_name(
+        &self,
+        parent: &Found,
+        name: &FileName,
+        step: fn(&Self, &Found, &FileName) -> Result<Node, Errno>,
+    ) -> Result<InodeNo, Errno> {
         let has_handles = parent.mount.handles().is_some();
         let purpose = if has_handles { HandleUse::Open } else { HandleUse::Identify };
-        let path = CString::new(name.as_bytes().to_vec()).ok()?;
+        let path = CString::new(name.as_bytes().to_vec()).map_err(|_| Errno::Inval)?;
         match sys::name_to_handle(parent.as_fd(), &path, purpose) {
             Ok((handle, id)) if u64::try_from(id) == Ok(parent.mount.id()) => {
-                Some(self.numbers.of(&Identity::Handle(parent.mount.key.fs, &handle)))
+                Ok(self.numbers.of(&Identity::Handle(parent.mount.key.fs, &handle)))
             }
-            // A mount, or a file system without any handles: it takes a closer look.
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => None,
-            _ => self.step_permitted(parent, name).ok().map(|node| self.number(&node)),
+            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Err(Errno::NoEnt),
+            // A mount, or a file system without any handles.
+            _ => step(self, parent, name).map(|node| self.number(&node)),
         }
     }
 }

@@ -1,11 +1,13 @@
 //! Mounts below an export: entered, barred, read-only, gone.
 
+use std::ffi::CString;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 
 use mfs::export::Abilities;
-use mfs::types::op::{CheckAccess, Link, StatFsOf};
-use mfs::types::{Access, AccessMode, Caller, Errno, FileKind, OpenFlags, SetAttr};
+use mfs::types::op::{CheckAccess, Link, Rename, StatFsOf};
+use mfs::types::{Access, AccessMode, Caller, Errno, FileKind, OpenFlags, RenameFlags, SetAttr};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, mount_remount, unmount};
 
 use crate::lab::{Lab, name, needs_root, open_export};
@@ -178,4 +180,58 @@ fn an_export_of_a_view_of_the_kernel_is_refused() {
     assert!(matches!(open("/proc"), Err(ExportError::NotServed { .. })));
     assert!(matches!(open("/etc/passwd"), Err(ExportError::NotADirectory { .. })));
     assert!(matches!(open("/nowhere"), Err(ExportError::Root { .. })));
+}
+
+#[test]
+fn a_path_is_hidden_wherever_its_directory_comes_from_and_stays_there() {
+    needs_root();
+    let test = || {
+        sys::own_mounts();
+        let lab = Lab::with(Abilities::ALL, |mut settings| {
+            std::fs::create_dir(settings.path.join("mounted")).unwrap();
+            let hidden = ["made/later/secret", "mounted/secret"];
+            settings.hidden_paths.extend(hidden.map(|path| settings.path.join(path)));
+            settings
+        });
+        mount_new("tmpfs", &lab.path("mounted"));
+        for directory in ["made/later", "mounted"] {
+            std::fs::create_dir_all(lab.path(directory).join("secret")).unwrap();
+            // What is known of hidden paths may be some milliseconds old.
+            mfs_tests::pause(Duration::from_millis(60));
+            assert_eq!(lab.walk(&format!("{directory}/secret")), Err(Errno::NoEnt));
+        }
+        let (parent, new_parent, flags) = (lab.root(), lab.root(), RenameFlags::empty());
+        let rename = Rename {
+            parent,
+            name: name("made"),
+            new_parent,
+            new_name: name("x"),
+            flags,
+            known: Default::default(),
+        };
+        assert_eq!(lab.call(&Caller::root(), rename), Err(Errno::Busy));
+        unmount(lab.path("mounted"), UnmountFlags::DETACH).unwrap();
+    };
+    std::thread::spawn(test).join().expect("the test passes");
+}
+
+/// Whoever would serve it has not begun to, and then is gone.
+#[test]
+fn a_mount_that_does_not_answer_is_listed_at_once() {
+    needs_root();
+    let test = || {
+        sys::own_mounts();
+        let lab = Lab::new();
+        let device = std::fs::File::options().read(true).write(true).open("/dev/fuse").unwrap();
+        let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
+        std::fs::create_dir(lab.path("m")).unwrap();
+        let options = CString::new(options).unwrap();
+        mount("none", lab.path("m"), "fuse", MountFlags::empty(), options.as_c_str()).unwrap();
+        assert_eq!(lab.names(&lab.root()), ["m"]);
+        drop(device);
+        assert_eq!(lab.names(&lab.root()), ["m"]);
+        assert_eq!(lab.walk("m"), Err(Errno::NotConn));
+        unmount(lab.path("m"), UnmountFlags::DETACH).unwrap();
+    };
+    std::thread::spawn(test).join().expect("the test passes");
 }

@@ -142,7 +142,9 @@ impl Export {
     /// not to be seen.
     pub fn number_of_name(&self, parent: &FileId, name: &FileName) -> Option<InodeNo> {
         match self.tree.reach(parent).ok()? {
-            Node::File(parent) => self.tree.number_of_name(&parent, name),
+            Node::File(parent) => {
+                self.tree.number_of_name(&parent, name, super::tree::Tree::step_permitted).ok()
+            }
             Node::Barred(_) => None,
         }
     }
