@@ -10,6 +10,8 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("entries_removed_on_the_way", entries_removed_on_the_way),
     ("kinds_and_dots", kinds_and_dots),
     ("names_of_any_bytes", names_of_any_bytes),
+    ("the_parent_has_its_number", the_parent_has_its_number),
+    ("an_opener_may_give_up_his_groups", an_opener_may_give_up_his_groups),
 ];
 
 fn all_entries_once(place: &Place<'_>) {
@@ -57,4 +59,26 @@ fn names_of_any_bytes(place: &Place<'_>) {
     assert_eq!(fs::read_dir(&place.dir).unwrap().count(), 7);
     let refused = fs::write(place.at("y".repeat(256)), "").unwrap_err();
     assert_eq!(refused.raw_os_error(), Some(libc::ENAMETOOLONG));
+}
+
+fn the_parent_has_its_number(place: &Place<'_>) {
+    fs::create_dir(place.at("d")).unwrap();
+    let listing = rustix::fs::Dir::read_from(File::open(place.at("d")).unwrap()).unwrap();
+    let parent = listing.flatten().find(|entry| entry.file_name() == c"..").unwrap();
+    assert_eq!(parent.ino(), rustix::fs::stat(&place.dir).unwrap().st_ino);
+}
+
+/// Permission is decided when a directory is opened.
+fn an_opener_may_give_up_his_groups(place: &Place<'_>) {
+    place.run("mkdir -m 750 d && chgrp 77 d && touch d/one");
+    let said = place.python(
+        "import os
+os.setgroups([77]); os.seteuid(1000)
+os.listdir('d'); os.listdir('d')
+fd = os.open('d', os.O_RDONLY)
+os.seteuid(0); os.setgroups([]); os.chmod('d/one', 0o600); os.symlink('one', 'd/two')
+os.seteuid(1000)
+print(sorted(os.listdir(fd)))",
+    );
+    assert_eq!(said, "['one', 'two']");
 }

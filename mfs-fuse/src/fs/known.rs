@@ -302,14 +302,18 @@ impl MountedFs {
                 && cache.permits(now, asker.uid, home, Permission::Read);
             (may_list && self.handles.has_room(node, home) || is_listed()).then_some(attr)
         })?;
-        self.open_here((node, home), ino, OpenedHere::new(file, asker, attr)).map(|(fh, _)| fh)
+        let is_for_all = attr.as_ref().is_some_and(|attr| is_allowed(attr, asker, false));
+        let here = OpenedHere::new(file, asker, attr);
+        // By the time that its home is told he may have other groups, or be gone.
+        let here = if is_for_all { here } else { here.by(asker.caller()) };
+        self.open_here((node, home), ino, here).map(|(fh, _)| fh)
     }
 
     /// [`Self::readdir`] as far as it was fetched already, or is remembered.
     pub fn known_page(&self, asker: Asker, ino: InodeNo, fh: Fh, offset: u64) -> Option<Page> {
         let handle = self.handles.find(fh)?;
         let open = handle.as_open()?;
-        let (mut page, from) = Page::begin(ino, offset);
+        let (mut page, from) = self.begin_page(ino, offset);
         let mut listed = open.listing.try_lock().ok()?;
         let (from, keeping) = (from?, self.begin_keeping(ino, fh, offset));
         let is_known = self.go_on(open, asker, &mut listed, from, &mut page);

@@ -43,6 +43,15 @@ pub struct Page {
 // === impl MountedFs ===
 
 impl MountedFs {
+    /// Begins a page at this offset: with what every directory has.
+    pub(super) fn begin_page(&self, ino: InodeNo, offset: u64) -> (Page, Option<u64>) {
+        let parent = || self.inodes.shown_parent(ino).unwrap_or(root::PARENT);
+        let page =
+            Page { entries: if offset < 2 { dots(ino, parent(), offset) } else { Vec::new() } };
+        let from = cookie_of(offset + page.entries.len() as u64);
+        (page, from)
+    }
+
     /// Opens a directory. A synthetic one is shown as it is now.
     pub async fn opendir(self: &Arc<Self>, request: &Request, ino: InodeNo) -> Result<Fh, Errno> {
         let listing = match self.subject(ino)? {
@@ -78,7 +87,7 @@ impl MountedFs {
         offset: u64,
     ) -> Result<Page, Errno> {
         let handle = self.handle(asker, fh).await?;
-        let (mut page, from) = Page::begin(ino, offset);
+        let (mut page, from) = self.begin_page(ino, offset);
         let Some(from) = from else { return Ok(page) };
         match &*handle {
             Handle::Synthetic(entries) => page.add_synthetic(entries, from),
@@ -328,13 +337,6 @@ impl Fetched {
 // === impl Page ===
 
 impl Page {
-    /// Begins at this offset: with what every directory has.
-    pub(super) fn begin(ino: InodeNo, offset: u64) -> (Self, Option<u64>) {
-        let page = Self { entries: dots(ino, offset) };
-        let from = cookie_of(offset + page.entries.len() as u64);
-        (page, from)
-    }
-
     pub(super) fn add(&mut self, entries: &[DirEntry]) {
         self.entries.extend(entries.iter().map(|entry| {
             (entry.name.as_bytes().to_vec(), entry.ino, entry.kind, offset_after(entry.cookie))
@@ -356,9 +358,8 @@ pub(super) fn whole(directory: FileId) -> op::ReadDir {
 }
 
 /// `.` and `..` as far as they come at or after this offset; they are the offsets 1 and 2.
-fn dots(ino: InodeNo, offset: u64) -> Vec<PageEntry> {
-    // The kernel knows a directory's parent by itself; the number given for `..` is a formality.
-    [(&b"."[..], ino), (b"..", root::PARENT)]
+fn dots(ino: InodeNo, parent: InodeNo, offset: u64) -> Vec<PageEntry> {
+    [(&b"."[..], ino), (b"..", parent)]
         .into_iter()
         .zip(1..)
         .filter(|(_, place)| *place > offset)
@@ -399,7 +400,7 @@ mod tests {
     #[test]
     fn the_dots_come_first_and_once() {
         let ino = InodeNo::new(9).unwrap();
-        let names = |offset| dots(ino, offset).into_iter().map(|d| d.0).collect::<Vec<_>>();
+        let names = |offset| dots(ino, ino, offset).into_iter().map(|d| d.0).collect::<Vec<_>>();
         assert_eq!(names(0), [b".".to_vec(), b"..".to_vec()]);
         assert_eq!(names(1), [b"..".to_vec()]);
         assert!(names(2).is_empty());

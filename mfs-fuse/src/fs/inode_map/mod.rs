@@ -203,6 +203,13 @@ impl InodeMap {
         place.is_some_and(|(directory, called)| *directory == parent && called == name)
     }
 
+    /// The number that programs see of the directory in which the kernel has this one.
+    pub fn shown_parent(&self, number: InodeNo) -> Option<InodeNo> {
+        let inner = self.inner.lock();
+        let (parent, _) = inner.by_number.get(&number)?.place.as_deref()?;
+        inner.by_number.get(parent).map(|known| known.shown)
+    }
+
     /// Notes where the kernel has a directory.
     pub fn place(&self, number: InodeNo, parent: InodeNo, name: &FileName) {
         self.inner.lock().place(number, (parent, name.clone()));
