@@ -35,7 +35,7 @@ pub(crate) fn open_flags(flags: i32) -> (Access, OpenFlags) {
     (access, set.collect())
 }
 
-/// How something is written, by the flags that come with it: O_APPEND may have been set since the opening (fcntl(2)), and
+/// How something is written, by the flags that come with it: O_APPEND and O_DIRECT may have been changed since the opening (fcntl(2)), and
 /// this one be wanted on the disk (pwritev2(2)).
 pub(crate) fn write_way(pages: bool, flags: i32) -> WriteWay {
     let (_, asked) = open_flags(flags);
@@ -46,6 +46,7 @@ pub(crate) fn write_way(pages: bool, flags: i32) -> WriteWay {
     WriteWay {
         pages,
         appends: asked.contains(OpenFlags::APPEND),
+        direct: asked.contains(OpenFlags::DIRECT),
         sync: sync.then(|| !asked.contains(OpenFlags::SYNC)),
     }
 }

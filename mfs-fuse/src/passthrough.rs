@@ -76,7 +76,7 @@ impl Passthrough {
     ) -> Option<(Arc<BackingId>, FopenFlags)> {
         let local = opened.file.as_ref()?;
         let flags =
-            if local.keeps_set_id() { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::empty() };
+            if local.is_written_here() { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::empty() };
         let register = |file: BorrowedFd<'_>| {
             as_backer(local.uid, || register(file)).map_err(io::Error::other)?
         };

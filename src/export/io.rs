@@ -1,7 +1,7 @@
 //! Reading, writing and what else is done with the data of an open file.
 
 use std::io::{IoSlice, IoSliceMut};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -31,8 +31,8 @@ const TICK: Duration = Duration::from_millis(4);
 /// How bytes are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
-    /// As the file was opened.
-    Opened,
+    /// Where the offset says.
+    InPlace,
     /// At its end.
     Appends,
     /// Where they belong: they were stored through a mapping.
@@ -103,7 +103,25 @@ impl OpenFile {
         Ok(ReadData { data, version: None })
     }
 
-    /// Writes the bytes, at the end of the file if the open has `OpenFlags::APPEND` or `way` says so: then as one system
+    /// Gives the description the flags that its program has now (fcntl(2)), where it was opened with them. Appends do not rest on
+    /// O_APPEND.
+    fn follow_flags(&self, write: &op::Write, way: Way) -> Result<(), Errno> {
+        let is_direct = self.flags().contains(OpenFlags::DIRECT);
+        let has_ceased = way == Way::InPlace && self.appends();
+        if way == Way::Pages || !is_direct && !has_ceased {
+            return Ok(());
+        }
+        let (fd, _position) = (self.descriptor()?, self.0.position.lock());
+        let before = rustix::fs::fcntl_getfl(fd)?;
+        let mut flags = if has_ceased { before - OFlags::APPEND } else { before };
+        flags.set(OFlags::DIRECT, is_direct && !write.buffered);
+        if flags != before {
+            rustix::fs::fcntl_setfl(fd, flags)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the bytes, at the end of the file if `way` says so: then as one system
     /// call, wherever `offset` says. Fewer than given only if the file system has no more room.
     ///
     /// # Errors
@@ -111,44 +129,24 @@ impl OpenFile {
     fn write(&self, offset: u64, data: &[u8], way: Way) -> Result<Written, Errno> {
         let fd = self.descriptor()?;
         let data = &data[..data.len().min(Export::MAX_IO as usize)];
-        let appends = way == Way::Appends || self.flags().contains(OpenFlags::APPEND);
+        let (opened, is_direct) = (self.flags(), self.flags().contains(OpenFlags::DIRECT));
         // The kernel writes pages back through any open that the file has, and says where they belong.
-        let plain = match way {
-            Way::Pages if appends || self.flags().contains(OpenFlags::DIRECT) => {
-                Some(reopen(fd, OFlags::WRONLY | OFlags::CLOEXEC)?)
-            }
-            _ => None,
-        };
+        let is_apart = way == Way::Pages && (is_direct || opened.contains(OpenFlags::APPEND));
+        let plain = is_apart.then(|| reopen(fd, OFlags::WRONLY | OFlags::CLOEXEC)).transpose()?;
+        let mut buffer = Vec::new();
+        let data = if is_direct { aligned(&mut buffer, data) } else { data };
         let written = {
             // As who opened it: the kernel takes set-id bits away, and counts quotas and reserved
             // blocks, by the identity of the writing thread.
             let _as_opener = Impersonation::begin(&self.0.opener)?;
-            if let Some(plain) = plain {
-                write_all(plain.as_fd(), offset, data)?
-            } else if appends {
-                let _position = self.0.position.lock();
-                // From the position on, which is moved (pwritev2(2)).
-                let (bytes, position) = ([IoSlice::new(data)], u64::MAX);
-                let size = rustix::io::pwritev2(fd, &bytes, position, ReadWriteFlags::APPEND)?;
-                let end = rustix::fs::seek(fd, SeekFrom::Current(0))?;
-                Written {
-                    size: size as u32,
-                    offset: end.saturating_sub(size as u64),
-                    ..Written::default()
+            match &plain {
+                Some(plain) => write_all(plain.as_fd(), offset, data),
+                None if way == Way::Appends => {
+                    let _position = self.0.position.lock();
+                    append(fd.as_fd(), data)
                 }
-            } else if self.flags().contains(OpenFlags::DIRECT) {
-                let mut buffer = vec![0; data.len() + DIRECT_ALIGNMENT];
-                let skip = buffer.as_ptr().align_offset(DIRECT_ALIGNMENT);
-                let aligned = &mut buffer[skip..skip + data.len()];
-                aligned.copy_from_slice(data);
-                Written {
-                    size: rustix::io::pwrite(fd, aligned, offset)? as u32,
-                    offset,
-                    ..Written::default()
-                }
-            } else {
-                write_all(fd, offset, data)?
-            }
+                None => write_all(fd.as_fd(), offset, data),
+            }?
         };
         m::SERVER_WRITTEN_BYTES.add(u64::from(written.size));
         Ok(written)
@@ -165,9 +163,10 @@ impl OpenFile {
         let is_answered = write.pages || write.known.is_some() || !write.more.is_empty();
         let way = match () {
             () if write.pages => Way::Pages,
-            () if write.appends => Way::Appends,
-            () => Way::Opened,
+            () if write.is_append(self.appends()) => Way::Appends,
+            () => Way::InPlace,
         };
+        self.follow_flags(write, way)?;
         let written = if is_answered {
             self.write_all_of(write, way)
         } else {
@@ -306,12 +305,26 @@ impl OpenFile {
     }
 }
 
+/// A copy of the bytes in `buffer`, at an address that O_DIRECT takes.
+fn aligned<'a>(buffer: &'a mut Vec<u8>, data: &[u8]) -> &'a [u8] {
+    buffer.resize(data.len() + DIRECT_ALIGNMENT, 0);
+    let skip = buffer.as_ptr().align_offset(DIRECT_ALIGNMENT);
+    let aligned = &mut buffer[skip..skip + data.len()];
+    aligned.copy_from_slice(data);
+    aligned
+}
+
+/// Appends by one system call, which moves the position of the description.
+fn append(fd: BorrowedFd<'_>, data: &[u8]) -> Result<Written, Errno> {
+    // From the position on (pwritev2(2)).
+    let (bytes, position) = ([IoSlice::new(data)], u64::MAX);
+    let size = rustix::io::pwritev2(fd, &bytes, position, ReadWriteFlags::APPEND)?;
+    let offset = rustix::fs::seek(fd, SeekFrom::Current(0))?.saturating_sub(size as u64);
+    Ok(Written { size: size as u32, offset, ..Written::default() })
+}
+
 /// Writes until all is written or the file system takes no more.
-pub(super) fn write_all(
-    fd: std::os::fd::BorrowedFd<'_>,
-    offset: u64,
-    data: &[u8],
-) -> Result<Written, Errno> {
+pub(super) fn write_all(fd: BorrowedFd<'_>, offset: u64, data: &[u8]) -> Result<Written, Errno> {
     let mut done = 0;
     loop {
         let at = offset.checked_add(done as u64).ok_or(Errno::FBig)?;

@@ -121,7 +121,8 @@ fn what_was_kept_back_is_written_in_order_and_has_the_time_of_its_writing() {
         set: None,
         sync: Some(true),
         returns: false,
-        appends: false,
+        appends: None,
+        buffered: false,
     };
     assert_eq!(export.call(&caller, write, opens).unwrap().size, 15);
     let path = dir.path().join("a");

@@ -308,8 +308,8 @@ operations! {
         pages: bool,
     } -> Data(ReadData);
 
-    /// Writes; an open with APPEND appends whatever the offset says. Class: none. May be repeated
-    /// unless the open appends.
+    /// Writes; an append goes to the end whatever the offset says. Class: none. May be repeated
+    /// unless it appends.
     Write {
         /// The open file.
         open: OpenId,
@@ -332,8 +332,10 @@ operations! {
         sync: Option<bool>,
         /// Nothing of the file is kept back from now on: the lease on that is over when this is answered.
         returns: bool,
-        /// It appends, though the open does not.
-        appends: bool,
+        /// Whether it appends: fcntl(2) may have changed that. `None`: as the file was opened.
+        appends: Option<bool>,
+        /// The program does not have O_DIRECT, though the file may have been opened with that.
+        buffered: bool,
     } -> Written(Written);
 
     /// A descriptor of the open file was closed: reports errors of writes, releases the owner's range
@@ -569,7 +571,13 @@ impl Write {
             set: None,
             sync: None,
             returns: false,
-            appends: false,
+            appends: None,
+            buffered: false,
         }
+    }
+
+    /// Whether it goes to the end of the file, through an open that was made with APPEND or not.
+    pub fn is_append(&self, opened_so: bool) -> bool {
+        !self.pages && self.appends.unwrap_or(opened_so)
     }
 }

@@ -137,6 +137,7 @@ impl From<Operation> for Body {
                     set: o.set.map(|set| (*set).into()),
                     returns: o.returns,
                     appends: o.appends,
+                    buffered: o.buffered,
                 })
             }
             Operation::Flush(o) => {
@@ -410,11 +411,24 @@ fn decode_on_open(body: Body) -> Result<Operation, Undecodable> {
             }
             let (offset, data, pages, sync) = (o.offset, o.data, o.pages, o.sync);
             let (set, returns, appends) = (set.map(Box::new), o.returns, o.appends);
-            if appends && (pages || !more.is_empty()) {
+            if appends == Some(true) && (pages || !more.is_empty()) {
                 return Err(Malformed::new("write.appends", Problem::Contradiction).into());
             }
-            op::Write { open, offset, data, pages, known, more, delay, set, sync, returns, appends }
-                .into()
+            op::Write {
+                open,
+                offset,
+                data,
+                pages,
+                known,
+                more,
+                delay,
+                set,
+                sync,
+                returns,
+                appends,
+                buffered: o.buffered,
+            }
+            .into()
         }
         Body::Flush(o) => {
             op::Flush { open: field::open("flush.open", o.open)?, owner: o.owner.map(LockOwner) }

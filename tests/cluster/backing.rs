@@ -21,6 +21,9 @@ fn rights_are_those_that_the_writer_has_at_home() {
         node.run(&format!("{USER} sh -c 'echo z >>/mfs/n1/data/set-id'"));
         assert_eq!(n1.run("stat -c %a /data/set-id"), "777", "a user takes it away");
     }
+    n1.run("chown 1000:1000 /data/set-id && chmod 2664 /mfs/n1/data/set-id");
+    n1.run(&format!("{USER} sh -c 'echo z >>/mfs/n1/data/set-id'"));
+    assert_eq!(n1.run("stat -c %a /data/set-id"), "2664", "one of its group leaves this one");
     for (node, change) in
         [(n1, "echo y >>f"), (n1, "chgrp 1000 f"), (n2, "truncate -s 1 f"), (n2, "echo y >>f")]
     {

@@ -87,8 +87,10 @@ fn appends_happen_once() {
     let cluster = Setup::nodes(2).up();
     cluster.node(2).run("mkdir /data/d");
     let append = "if n == 0: fd = os.open('log', os.O_CREAT | os.O_WRONLY | os.O_APPEND)\n\
+                  if n == 0: later = os.open('log', os.O_WRONLY)\n\
+                  if n == 0: import fcntl; fcntl.fcntl(later, fcntl.F_SETFL, os.O_APPEND)\n\
                   data = b'%07d\\n' % n * (1 if n % 8 else 100000)\n\
-                  assert os.write(fd, data) == len(data)";
+                  assert os.write(later if n % 3 else fd, data) == len(data)";
     under_restarts(&cluster, append);
     let count: u64 = cluster.node(1).run("cat /tmp/rounds").parse().unwrap();
     let found = cluster.node(2).run("uniq -c /data/d/log | awk '{print $1, $2}'");

@@ -22,6 +22,7 @@ mod large_writes;
 mod late_answers;
 mod later;
 mod made_later;
+mod mapped;
 mod mounting;
 mod name_space;
 mod power_cut;

@@ -46,7 +46,8 @@ async fn a_file_is_made_written_read_listed_and_removed() {
         sync: None,
         set: None,
         returns: false,
-        appends: false,
+        appends: None,
+        buffered: false,
     });
     let Answer::Written(written) = stream.call(write, true).await else { panic!("not written") };
     assert_eq!((written.size, written.offset), (11, 0));

@@ -3,12 +3,12 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use rustix::fs::OFlags;
 use rustix::io::ReadWriteFlags;
 
-use super::place::{Case, Place};
+use super::place::{Case, Kind, Place};
 use super::write::unmount;
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -18,6 +18,8 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("who_appends_later_overwrites_nobody", who_appends_later_overwrites_nobody),
     ("what_is_wanted_on_the_disk_is_at_home", what_is_wanted_on_the_disk_is_at_home),
     ("times_stay_when_the_owner_is_refused", times_stay_when_the_owner_is_refused),
+    ("fsync_tells_what_a_close_has_said_to_nobody", fsync_tells_what_a_close_has_said_to_nobody),
+    ("flags_that_are_cleared_are_gone", flags_that_are_cleared_are_gone),
 ];
 
 /// A program that ends closes what it has inherited, and hears of no error.
@@ -105,4 +107,38 @@ else: raise SystemExit('root has got it')
 os.close(fd)",
     );
     assert_eq!(fs::metadata(place.at_home("f")).unwrap().mtime(), 1);
+}
+
+/// The kernel drops what closing says at the end of a process and in dup2(2), and a shell does.
+fn fsync_tells_what_a_close_has_said_to_nobody(place: &Place<'_>) {
+    place.run_at_home(
+        "mkdir full && mount -t tmpfs -o size=64k none full && head -c 65536 /dev/zero >full/all",
+    );
+    let ways = [
+        "exec 3>full/f && /bin/echo text >&3 && python3 -c 'import os; os.fsync(3)'",
+        "python3 -c 'import os; fd = os.open(\"full/f\", os.O_WRONLY); os.dup2(fd, 1)
+os.write(1, b\"text\"); os.dup2(2, 1); os.fsync(fd)'",
+        "bash -c 'echo text >full/f && sync full/f'",
+    ];
+    for way in ways {
+        let ran = place.try_run(way);
+        assert!(ran.stderr.contains("No space left"), "{way}: {:?}: {}", ran.status, ran.stderr);
+    }
+    place.run("echo text >full/f; rm full/all && /bin/echo again >full/f && sync full/f");
+    unmount(place, "full");
+}
+
+/// By fcntl(2). dd(1) does that with O_DIRECT for its last block.
+fn flags_that_are_cleared_are_gone(place: &Place<'_>) {
+    place.run("head -c 5000 /dev/urandom >f && dd if=f of=g bs=4096 oflag=direct && cmp f g");
+    // With passthrough the kernel goes by the flags of the opening.
+    if place.kind != Kind::Direct {
+        let mut file = OpenOptions::new().append(true).create(true).open(place.at("h")).unwrap();
+        file.write_all(b"....").unwrap();
+        rustix::fs::fcntl_setfl(&file, OFlags::empty()).unwrap();
+        file.write_all_at(b"in", 1).unwrap();
+        rustix::fs::fcntl_setfl(&file, OFlags::APPEND).unwrap();
+        file.write_all_at(b"end", 0).unwrap();
+        assert_eq!(fs::read_to_string(place.at_home("h")).unwrap(), ".in.end");
+    }
 }

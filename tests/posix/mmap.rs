@@ -7,6 +7,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("a_private_mapping_does_not", a_private_mapping_does_not),
     ("writes_of_the_same_node_are_seen", writes_of_the_same_node_are_seen),
     ("sqlite_in_wal_mode", sqlite_in_wal_mode),
+    ("a_time_that_is_set_after_a_store_stays", a_time_that_is_set_after_a_store_stays),
 ];
 
 fn a_shared_mapping_writes_the_file(place: &Place<'_>) {
@@ -41,4 +42,12 @@ fn sqlite_in_wal_mode(place: &Place<'_>) {
     );
     assert_eq!(place.run("sqlite3 db 'select sum(a) from t; pragma integrity_check;'"), "6\nok");
     assert_eq!(place.run_at_home("sqlite3 db 'select sum(a) from t;'"), "6");
+}
+
+fn a_time_that_is_set_after_a_store_stays(place: &Place<'_>) {
+    place.python(
+        "import mmap, os\nopen('f', 'wb').write(b'a' * 4096)\nf = open('f', 'r+b')\n\
+         m = mmap.mmap(f.fileno(), 0)\nm[0:1] = b'z'\nos.utime(f.fileno(), (1000, 1000))\nm.close()\nf.close()",
+    );
+    assert_eq!(place.run("stat -c %Y f"), "1000");
 }

@@ -14,6 +14,7 @@ use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
 use super::known::CAPABILITY_XATTR;
 use super::selection::SELECT_XATTR;
+use super::write_behind::unless_killed;
 use super::{MountedFs, Place, Request, acl};
 
 /// Longest that `df` of a path inside a node waits for that node, before it shows nothing of it.
@@ -123,6 +124,11 @@ impl MountedFs {
         let backing = given.map_or(&place.backing, |o| &o.backing);
         self.bring_home(place.node, place.home).await;
         let key = (place.node, place.home);
+        // What was stored before and is written back later would set the time anew. Not with a length: the kernel holds that back then.
+        let is_dated = change.set.mtime.is_some() && change.set.size.is_none();
+        if is_dated && self.cache.pages.may_be_stored_into(key) {
+            unless_killed(request.asker, self.cache.pages.empty(key)).await?;
+        }
         // Nothing was written yet, so it was not known whether that may be kept back. Only who has opened it tells that.
         if let Some(writer) = self.handles.any_of(ino, true)
             && let Some(open) = writer.as_open()
@@ -157,6 +163,9 @@ impl MountedFs {
         own.end_attr(since_boot(), &answer);
         let instead = |attr| Ok(self.change_removed(ino, attr, &change.set));
         let attr = self.or_removed(request, ino, answer.result, instead)?;
+        if change.set.size == Some(0) {
+            self.conflicts.settle(key);
+        }
         if place.is_root {
             self.nodes.saw_root(place.node, attr.clone());
         }

@@ -15,6 +15,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::{Attr, Caller, Errno, FileKind, InodeNo, NodeId};
@@ -99,6 +100,12 @@ impl Growing {
         let of_node: Vec<Key> = open.keys().filter(|(home, _)| *home == node).copied().collect();
         drop(open);
         of_node.into_iter().for_each(|key| self.follow(key));
+    }
+
+    /// What finds out how long a file of the kernel is now.
+    pub fn length(&self) -> impl FnOnce(InodeNo) -> BoxFuture<'static, Option<u64>> + use<> {
+        let fs = self.fs.get().cloned();
+        move |ino| Box::pin(async move { fs?.upgrade()?.length_of(ino).await })
     }
 
     /// Whether somebody must begin to look, and at which number.
@@ -225,10 +232,14 @@ impl MountedFs {
 
     /// Asks how long a file is that is open here, and has the kernel look if that is news.
     async fn look_at(self: &Arc<Self>, ino: InodeNo) {
-        let nobody = Request { asker: Asker { uid: 0, gid: 0, tid: 0 }, caller: Caller::root() };
-        if let Ok(attr) = self.getattr(&nobody, ino, None).await {
-            self.settle_length(ino, attr.size).await;
+        if let Some(length) = self.length_of(ino).await {
+            self.settle_length(ino, length).await;
         }
+    }
+
+    async fn length_of(self: &Arc<Self>, ino: InodeNo) -> Option<u64> {
+        let nobody = Request { asker: Asker { uid: 0, gid: 0, tid: 0 }, caller: Caller::root() };
+        self.getattr(&nobody, ino, None).await.ok().map(|attr| attr.size)
     }
 
     /// Has the kernel look how long a file is, unless it knows this length.

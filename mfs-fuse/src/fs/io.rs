@@ -45,6 +45,8 @@ pub struct WriteWay {
     pub pages: bool,
     /// At the end of the file.
     pub appends: bool,
+    /// Past the page cache of its home.
+    pub direct: bool,
     /// It is on the disk when that is answered, as with fsync(2); `true`: without what only describes the file.
     pub sync: Option<bool>,
 }
@@ -94,7 +96,7 @@ impl MountedFs {
             self.may_write_behind(place.node, stamp, &answer);
             own.end_attr(since_boot(), &answer);
             self.inodes.may_end_at(ino, 0);
-            answer.result?.kind
+            answer.result.inspect(|_| self.conflicts.settle((place.node, place.home)))?.kind
         } else if access.writes() {
             return self.open_to_write(request, ino, place, call).await;
         } else {
@@ -295,6 +297,7 @@ impl MountedFs {
                 return Ok(size);
             }
         }
+        let _crossing = self.cache.pages.begin_write(key, offset, data.len()).await;
         self.settle_backlog(asker, open).await?;
         let number = open.bring_home(asker).await?;
         let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
@@ -312,9 +315,9 @@ impl MountedFs {
             set: None,
             sync: way.sync.filter(|_| !open.syncs),
             returns: returning.is_some(),
-            appends: way.appends,
+            appends: Some(way.appends),
+            buffered: !way.direct,
         };
-        let _crossing = self.cache.pages.begin_write(key);
         let cache = self.cache.node(open.node);
         let (stamp, own) = (cache.stamp(), self.change(open.node, open.home));
         let answer = open.backing.call_leased(&open.origin(asker), write).await;
@@ -372,13 +375,7 @@ impl MountedFs {
             }
             self.lock_waiters.wake(open.ino);
         }
-        let file = (open.node, open.home);
-        // Who has inherited the file, and ends, does not listen.
-        if open.writer.load(Relaxed) == asker.tid {
-            self.conflicts.tell(fh, file)
-        } else {
-            self.conflicts.say(fh, file)
-        }
+        self.conflicts.say(fh, (open.node, open.home), open.writer.load(Relaxed) == asker.tid)
     }
 
     /// The last descriptor was closed: the open is no more, though its home is told only by `release`. At
@@ -479,6 +476,11 @@ impl MountedFs {
         let handles = (self.handle(asker, source).await?, self.handle(asker, target).await?);
         let (from, to) = (file_of(&handles.0)?, file_of(&handles.1)?);
         if from.node != to.node || !from.backing.is_same_way(&to.backing) {
+            return Err(Errno::XDev);
+        }
+        // The kernel would drop the pages around what is copied, with what was stored there meanwhile (`fuse_copy_file_range`).
+        let (pages, key) = (&self.cache.pages, (to.node, to.home));
+        if pages.is_open(key) || pages.may_be_stored_into(key) {
             return Err(Errno::XDev);
         }
         // A small file came with its opening, and goes back with the closing of its copy: copying it there takes two messages more.

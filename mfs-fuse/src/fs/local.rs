@@ -21,7 +21,7 @@ use mfs::export::{Export, OpenFile, OpenMap, Opens, Pool};
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
 use mfs::types::op::{self, Call, Create, Entry, Listing, Operation, Outcome};
-use mfs::types::{Attr, Caller, Errno, FileId, FileKind, InodeNo, OpenFlags, OpenId};
+use mfs::types::{Access, Attr, Caller, Errno, FileId, FileKind, InodeNo, OpenFlags, OpenId};
 use mfs::unwritten::{Look, UnwrittenFiles};
 use rustix::fs::Mode;
 
@@ -95,14 +95,17 @@ impl LocalOpen {
         self.file.as_fd()
     }
 
-    /// Whether what is written is to come to the mount: root leaves the set-id bits of a file, and the kernel would take them away
-    /// whoever writes (`export::as_backer`).
-    pub fn keeps_set_id(&self) -> bool {
+    /// Whether what is written is to come to the mount: root and the members of its group may leave the set-id bits of a file, and
+    /// the kernel would take them away whoever writes (`export::as_backer`). Nor does it notice that O_DIRECT is cleared, as by
+    /// dd(1) for its last block; databases, which also read, never do that.
+    pub fn is_written_here(&self) -> bool {
         let has_bits = |fd| {
             let mode = rustix::fs::fstat(fd).map(|stat| Mode::from_raw_mode(stat.st_mode));
             mode.is_ok_and(|mode| mode.intersects(Mode::SUID | Mode::SGID))
         };
-        self.uid == 0 && self.file.access().writes() && self.as_fd().is_some_and(has_bits)
+        let access = self.file.access();
+        access == Access::Write && self.file.flags().contains(OpenFlags::DIRECT)
+            || access.writes() && self.as_fd().is_some_and(has_bits)
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use mfs::types::op::{LockFamily, LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
 
+use super::signals::Signals;
 use super::statuses::Statuses;
 
 /// Who asks, as the kernel's request says: identity and thread id.
@@ -45,14 +46,8 @@ struct Status {
     real: u32,
     /// In how many pid namespaces it has a number, from ours on.
     depth: usize,
-    pending: u64,
-    blocked: u64,
-    ignored: u64,
-    caught: u64,
+    signals: Signals,
 }
-
-/// SIGKILL's bit in the signal masks of `/proc/PID/status`.
-const KILL: u64 = 1 << (libc::SIGKILL - 1);
 
 /// Where the capabilities of capabilities(7) stand in `CapEff`, and what they are here.
 const CAPABILITY_BITS: [(u32, Capabilities); 11] = [
@@ -141,18 +136,9 @@ impl Asker {
         }
     }
 
-    /// Whether a signal that the process would act upon is pending, so that EINTR is a true answer.
-    pub fn is_interrupted(self) -> bool {
-        self.status().is_some_and(|s| s.pending & !s.blocked & !s.ignored != 0)
-    }
-
-    /// Whether a signal that ends the process is pending: an operation that waits may end, nobody will
-    /// see its error.
-    pub fn is_killed(self) -> bool {
-        self.status().is_some_and(|s| {
-            let acting = s.pending & !s.blocked & !s.ignored;
-            s.pending & KILL != 0 || acting & !s.caught & !harmless() != 0
-        })
+    /// Its process, and its signals; `None` if it cannot be seen.
+    pub(super) fn signals(self) -> Option<(u32, Signals)> {
+        self.status().map(|status| (status.tgid, status.signals))
     }
 
     /// Which system call of a lock the thread is in: fuser passes on no flag that tells flock(2) from
@@ -174,7 +160,7 @@ impl Asker {
     pub fn locks(self, pid: u32) -> (LockFamily, Taking) {
         let (family, by) = self.locks_by();
         let namespace = if pid == 0 { 0 } else { self.namespace().unwrap_or(0) };
-        (family, Taking { pid, namespace, by, parked: None })
+        (family, Taking { pid, namespace, by, ..Taking::default() })
     }
 
     /// Whether the process lives in a pid namespace of its own, as those of a job do.
@@ -367,10 +353,12 @@ impl Status {
                 b"Uid" => status.real = words().next().and_then(|id| id.parse().ok()).unwrap_or(0),
                 b"NSpid" => status.depth = words().count(),
                 b"CapEff" => status.effective = mask()?,
-                b"SigPnd" | b"ShdPnd" => status.pending |= mask()?,
-                b"SigBlk" => status.blocked = mask()?,
-                b"SigIgn" => status.ignored = mask()?,
-                b"SigCgt" => status.caught = mask()?,
+                b"State" => status.signals.is_over = value().starts_with('Z'),
+                b"SigPnd" => status.signals.own = mask()?,
+                b"ShdPnd" => status.signals.shared = mask()?,
+                b"SigBlk" => status.signals.blocked = mask()?,
+                b"SigIgn" => status.signals.ignored = mask()?,
+                b"SigCgt" => status.signals.caught = mask()?,
                 _ => {}
             }
         }
@@ -471,18 +459,6 @@ fn names_a_path(line: &str) -> bool {
     }
 }
 
-/// Signals whose default is not to end the process (signal(7)).
-const fn harmless() -> u64 {
-    1 << (libc::SIGCHLD - 1)
-        | 1 << (libc::SIGCONT - 1)
-        | 1 << (libc::SIGURG - 1)
-        | 1 << (libc::SIGWINCH - 1)
-        | 1 << (libc::SIGSTOP - 1)
-        | 1 << (libc::SIGTSTP - 1)
-        | 1 << (libc::SIGTTIN - 1)
-        | 1 << (libc::SIGTTOU - 1)
-}
-
 fn file_capabilities(effective: u64) -> Capabilities {
     CAPABILITY_BITS
         .iter()
@@ -567,17 +543,12 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_or_ignored_signal_interrupts_nothing() {
-        let status = |pending: &str, blocked: &str| {
-            let text = format!(
-                "Tgid:\t1\nGroups:\t4 5 \nUmask:\t0022\nCapEff:\t0\nSigPnd:\t{pending}\n\
-                 ShdPnd:\t0\nSigBlk:\t{blocked}\nSigIgn:\t0\nSigCgt:\t0\n"
-            );
-            Status::parse(text.as_bytes()).unwrap()
-        };
-        let waiting = status("2", "2");
-        assert_eq!(waiting.pending & !waiting.blocked, 0);
-        assert_eq!(status("2", "0").groups, [4, 5]);
-        assert_eq!(status("2", "0").umask, 0o22);
+    fn groups_umask_and_signals_are_read() {
+        let text = "Umask:\t0022\nState:\tZ (zombie)\nTgid:\t1\nGroups:\t4 5 \nSigPnd:\t1\nShdPnd:\t2\n\
+                    SigBlk:\t3\nSigIgn:\t4\nSigCgt:\t5\n";
+        let Status { groups, umask, signals, .. } = Status::parse(text.as_bytes()).unwrap();
+        assert_eq!((groups, umask), (vec![4, 5], 0o22));
+        let all = Signals { own: 1, shared: 2, blocked: 3, ignored: 4, caught: 5, is_over: true };
+        assert_eq!(signals, all);
     }
 }

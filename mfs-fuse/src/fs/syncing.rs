@@ -39,6 +39,7 @@ impl MountedFs {
             if let Err(errno) = open.backing.call(&open.origin(asker), sync).await {
                 if !is_away(errno) {
                     self.tell_others(fh, &handle, errno);
+                    self.conflicts.settle((open.node, open.home));
                 }
                 return Err(errno);
             }

@@ -2,90 +2,28 @@
 //!
 //! What was stored under a lease goes out with the latest version of the file that is known, and its home decides
 //! whether others have changed the file since: then the bytes are in a conflict copy there, and each open for
-//! writing that the file has here is told EIO, once, by fsync(2) or close(2).
+//! writing that the file has here is told EIO by fsync(2) or close(2) (`conflicts`).
 //!
 //! While the home is out of reach it is kept here (`backlog`), and fsync(2) and close(2) say so.
-//!
-//! Lock order: `Conflicts::untold` is a leaf.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::clock::since_boot;
-use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_WRITES_APART;
 use mfs::types::op;
 use mfs::types::{DataVersion, Errno, NodeId};
 
 use super::MountedFs;
 use super::backlog::{Full, Key, Piece};
-use super::handle_map::{Fh, Handle, OpenFile};
+use super::handle_map::{Handle, OpenFile};
 use super::pages::Stored;
 use super::process::Asker;
 use super::write_behind::unless_killed;
 
 /// How long it is waited before a node that is out of reach is asked again.
 pub(super) const RETRY: Duration = Duration::from_millis(500);
-
-/// Most files of which it is remembered that something is to be told of them.
-const MOST_FILES: usize = 4_096;
-
-/// The opens that are yet to be told of a conflict copy, or of bytes that could not be written.
-#[derive(Debug, Default)]
-pub(super) struct Conflicts {
-    untold: Mutex<Untold>,
-}
-
-#[derive(Debug, Default)]
-struct Untold {
-    opens: HashMap<Fh, Errno>,
-    /// Of files that nobody had open: the next who writes there is told.
-    files: HashMap<Key, Errno>,
-}
-
-// === impl Conflicts ===
-
-impl Conflicts {
-    /// What became of the latest bytes that are not in the file, once.
-    pub(super) fn tell(&self, fh: Fh, file: Key) -> Result<(), Errno> {
-        let mut untold = self.untold.lock();
-        let (of_open, of_file) = (untold.opens.remove(&fh), untold.files.remove(&file));
-        of_open.or(of_file).map_or(Ok(()), Err)
-    }
-
-    /// The same, for who closes a descriptor: it may be a child's, at the end of which nobody listens. So who goes on is told
-    /// again.
-    pub(super) fn say(&self, fh: Fh, file: Key) -> Result<(), Errno> {
-        let mut untold = self.untold.lock();
-        let Untold { opens, files } = &mut *untold;
-        if let Some(errno) = files.remove(&file) {
-            opens.entry(fh).or_insert(errno);
-        }
-        opens.get(&fh).copied().map_or(Ok(()), Err)
-    }
-
-    /// Whether [`Self::tell`] has something to say.
-    pub(super) fn is_owing(&self, fh: Fh, file: Key) -> bool {
-        let untold = self.untold.lock();
-        untold.opens.contains_key(&fh) || untold.files.contains_key(&file)
-    }
-
-    /// Nobody is left to be told.
-    pub(super) fn forget(&self, fh: Fh) {
-        self.untold.lock().opens.remove(&fh);
-    }
-
-    /// Owes an error to these opens of a file.
-    pub(super) fn owe(&self, file: Key, opens: Vec<Fh>, errno: Errno) {
-        let mut untold = self.untold.lock();
-        if opens.is_empty() && untold.files.len() < MOST_FILES {
-            untold.files.insert(file, errno);
-        }
-        untold.opens.extend(opens.into_iter().map(|open| (open, errno)));
-    }
-}
 
 // === impl MountedFs ===
 
@@ -295,27 +233,4 @@ fn note_loss(open: &OpenFile, offset: u64, errno: Errno) {
         file = %open.home.get(),
         "what was written here is lost, or a part of it, from byte {offset} on: {errno}"
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use mfs::types::InodeNo;
-
-    use super::*;
-
-    #[test]
-    fn each_open_is_told_once() {
-        let (conflicts, file) =
-            (Conflicts::default(), (NodeId::from_digest([1; 32]), InodeNo::FIRST));
-        let tell = |open| conflicts.tell(Fh(open), file);
-        assert_eq!(tell(1), Ok(()));
-        conflicts.owe(file, vec![Fh(1), Fh(2), Fh(3)], Errno::Io);
-        conflicts.owe(file, vec![Fh(1)], Errno::NoSpc);
-        assert_eq!((tell(1), tell(1)), (Err(Errno::NoSpc), Ok(())));
-        assert_eq!(tell(2), Err(Errno::Io));
-        conflicts.forget(Fh(3));
-        assert_eq!(tell(3), Ok(()));
-        conflicts.owe(file, Vec::new(), Errno::Io);
-        assert_eq!((tell(4), tell(5)), (Err(Errno::Io), Ok(())), "who opens it next is told");
-    }
 }

@@ -87,7 +87,9 @@ impl Once {
         execute: impl FnOnce(Operation) -> Answer,
     ) -> Answered {
         let appended = match &operation {
-            Operation::Write(write) => opens.find(write.open).filter(T::appends),
+            Operation::Write(write) => {
+                opens.find(write.open).filter(|open| write.is_append(T::appends(open)))
+            }
             _ => None,
         };
         let turn = appended.map(|open| self.appends.turn(T::file_of(&open).1));

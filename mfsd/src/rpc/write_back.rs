@@ -267,12 +267,16 @@ impl<T: Tree> Dispatch<T> {
         known: DataVersion,
         operation: &Operation,
     ) -> Answer {
-        let Operation::Write(Write { offset, data, more, .. }) = operation else {
+        let Operation::Write(Write { offset, data, more, set, .. }) = operation else {
             return Err(Failure::File(Errno::Proto));
         };
         let more = more.iter().map(|piece| (piece.offset, &piece.data));
         let pieces: Vec<_> = [(*offset, data)].into_iter().chain(more).collect();
         let size = pieces.iter().map(|(_, data)| data.len()).sum::<usize>();
+        // It only gives the lease back.
+        if size == 0 && set.is_none() {
+            return Ok(Outcome::Written(Written { offset: *offset, ..Written::default() }));
+        }
         let (writers, owner, ino) = (&self.coherence.writers, target.session.owner, target.ino);
         let by = self.name_of(owner.node);
         // One at a time, or each would make a copy.

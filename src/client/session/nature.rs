@@ -92,7 +92,7 @@ pub(crate) fn opens_of(operation: &Operation) -> impl Iterator<Item = OpenId> + 
 pub(crate) fn may_repeat(operation: &Operation, appends: impl Fn(OpenId) -> bool) -> bool {
     match operation {
         // Positions are absolute, unless the end of the file decides.
-        Operation::Write(o) => o.pages || !o.appends && !appends(o.open),
+        Operation::Write(o) => !o.is_append(appends(o.open)),
         Operation::CopyRange(o) => !appends(o.target),
         // The new session holds exactly the locks that were acknowledged.
         Operation::SetLock(_) => true,
@@ -112,7 +112,7 @@ pub(crate) fn may_repeat(operation: &Operation, appends: impl Fn(OpenId) -> bool
 }
 
 /// What must be done when the operation has succeeded for a caller who gave it up, so that the server
-/// keeps nothing that nobody knows of.
+/// keeps nothing that nobody knows of. For locks see `undoing`.
 pub(super) fn undo_of(operation: &Operation) -> Option<Operation> {
     match operation {
         Operation::Open(o) => Some(Release { open: o.open }.into()),

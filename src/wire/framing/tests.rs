@@ -59,7 +59,7 @@ fn data(size: usize) -> Bytes {
 
 fn write(data: Bytes) -> v1::Request {
     let more = vec![v1::Piece { offset: 9, data: data.slice(..data.len() / 100) }];
-    let write = v1::Write { open: 3, data, more, appends: true, ..Default::default() };
+    let write = v1::Write { open: 3, data, more, appends: Some(true), ..Default::default() };
     let body = Some(v1::request::Body::Write(write));
     v1::Request { request_id: 7, released: vec![1, 2], body, ..Default::default() }
 }

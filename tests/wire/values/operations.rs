@@ -120,13 +120,19 @@ fn on_open() -> impl Strategy<Value = Operation> {
             option::of(version()),
             pieces(),
             any::<u32>(),
-            (option::of(set_attr()), option::of(any::<bool>()), any::<bool>(), any::<bool>())
+            (
+                option::of(set_attr()),
+                option::of(any::<bool>()),
+                any::<bool>(),
+                any::<(Option<bool>, bool)>()
+            )
         )
             .prop_map(
-                |(open, offset, data, pages, known, more, delay, (set, sync, returns, appends))| {
+                |(open, offset, data, pages, known, more, delay, (set, sync, returns, flags))| {
                     let delay = Duration::from_micros(delay.into());
                     let set = set.map(|set| Box::new(SetAttr { size: None, ..set }));
-                    let appends = appends && !pages && more.is_empty();
+                    let (appends, buffered) = flags;
+                    let appends = appends.map(|appends| appends && !pages && more.is_empty());
                     Write {
                         open,
                         offset,
@@ -139,6 +145,7 @@ fn on_open() -> impl Strategy<Value = Operation> {
                         sync,
                         returns,
                         appends,
+                        buffered,
                     }
                     .into()
                 }

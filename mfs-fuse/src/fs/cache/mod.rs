@@ -208,7 +208,7 @@ impl Cache {
         }
         let nodes: Vec<_> = self.nodes.read().iter().map(|(id, n)| (*id, n.clone())).collect();
         for (id, node) in nodes {
-            if self.pages.is_holding(id) && !node.is_valid(now) {
+            if !node.is_valid(now) && self.pages.is_holding(id) {
                 self.pages.lost(id);
             }
             node.look(now);
@@ -275,7 +275,7 @@ impl LeaseKeeper for Cache {
             let later = returns.as_ref().map_or(Leases::empty(), |returns| {
                 let pages = *leases & (Leases::DATA | Leases::LENGTH);
                 let pages_at_once = if pages.contains(Leases::LENGTH) {
-                    self.pages.grew(key, recall.id, pages, returns)
+                    self.pages.grew(key, (recall.id, pages), returns, self.growing.length())
                 } else {
                     pages.is_empty() || self.pages.recall(key, recall.id, pages, returns)
                 };

@@ -217,8 +217,12 @@ impl MountedFs {
         ino: InodeNo,
         set: &SetAttr,
     ) -> Option<Attr> {
-        let is_his =
-            |file: &Arc<Unmade>| (file.maker.uid, file.maker.gid) == (asker.uid, asker.gid);
+        // Another of the same user may have other groups or capabilities.
+        let keeps_owner = set.uid.is_none() && set.gid.is_none();
+        let is_his = |file: &Arc<Unmade>| {
+            file.maker
+                == Asker { tid: if keeps_owner { file.maker.tid } else { asker.tid }, ..asker }
+        };
         let unmade = self.unmade.of_file(ino).filter(is_his)?;
         let mut state = unmade.state.lock();
         if state.stage != Stage::Gathering || !may_wait(set, &state.attr, true) {

@@ -17,6 +17,7 @@
 mod base;
 mod expiry;
 mod file;
+mod lengths;
 mod locked;
 mod telling;
 mod unused;
@@ -284,10 +285,24 @@ impl Pages {
         self.files.lock().get_mut(&key).is_some_and(|file| file.is_worth_asking(since_boot()))
     }
 
-    /// Begins a write through an open that passes the pages by.
-    pub fn begin_write(self: &Arc<Self>, key: Key) -> Writing {
-        self.files.lock().entry(key).or_default().begin_write();
-        Writing { pages: Arc::clone(self), key }
+    /// Begins a write of so many bytes through an open that passes the pages by.
+    ///
+    /// The kernel has dropped their pages before it asked, but one may have been read again since. What is stored into that
+    /// would be written back with all of the page, over this write. So they are dropped once more.
+    pub async fn begin_write(self: &Arc<Self>, key: Key, offset: u64, length: usize) -> Writing {
+        let numbers = self.files.lock().entry(key).or_default().begin_write();
+        let writing = Writing { pages: Arc::clone(self), key };
+        if !numbers.is_empty() && length > 0 {
+            let (pages, range) = (Arc::clone(self), offset..offset.saturating_add(length as u64));
+            let drop_all = move || numbers.iter().for_each(|ino| pages.drop_pages(*ino, &range));
+            let _ = tokio::task::spawn_blocking(drop_all).await; // the mount ends
+        }
+        writing
+    }
+
+    /// Whether programs may be storing into pages of a file that are written back whole.
+    pub fn may_be_stored_into(&self, key: Key) -> bool {
+        self.files.lock().get(&key).is_some_and(FilePages::may_be_stored_into)
     }
 
     /// Changes what is known of a file, if anything is.
@@ -297,59 +312,6 @@ impl Pages {
         change(file.get_mut());
         if file.get().is_idle() {
             file.remove();
-        }
-    }
-
-    /// The home says that a file has become longer. The kernel would refuse a load beyond the end that it
-    /// knows, so it is made to look. Whether that can be said at once; else it is over `returns`.
-    pub fn grew(
-        self: &Arc<Self>,
-        key: Key,
-        recall: u64,
-        leases: Leases,
-        returns: &Returns,
-    ) -> bool {
-        let Some(numbers) = self.files.lock().get(&key).map(FilePages::numbers) else {
-            return true;
-        };
-        let (pages, returns) = (Arc::clone(self), returns.clone());
-        apart(move || {
-            pages.see_lengths(&numbers);
-            returns.give_back(recall, vec![(key.1, leases)]);
-        });
-        false
-    }
-
-    /// Has the kernel look how long a node's files are of which it keeps pages: what it was not told while
-    /// the node did not know that it must.
-    pub fn look(self: &Arc<Self>, node: NodeId) {
-        let files = self.files.lock();
-        let of_node = files.iter().filter(|((home, _), _)| *home == node);
-        let numbers: Vec<_> = of_node.flat_map(|(_, file)| file.numbers()).collect();
-        drop(files);
-        if !numbers.is_empty() {
-            let pages = Arc::clone(self);
-            apart(move || pages.see_lengths(&numbers));
-        }
-    }
-
-    /// Has the kernel look how long one of its files is, unless it takes it to be as long as this already. Says what it
-    /// takes that to be then.
-    ///
-    /// An answer to the kernel voids those that programs wait for (fs/fuse/inode.c, `fuse_change_attributes`), and
-    /// an lseek(2) to the end would go by the length of before. So it is not asked without need.
-    pub async fn look_at(self: &Arc<Self>, ino: InodeNo, length: u64) -> Option<u64> {
-        let pages = Arc::clone(self);
-        let look = move || {
-            let kernel = pages.kernel.get()?;
-            if kernel.length(ino)? == length { Some(length) } else { kernel.see_length(ino) }
-        };
-        tokio::task::spawn_blocking(look).await.ok()?
-    }
-
-    fn see_lengths(&self, numbers: &[InodeNo]) {
-        if let Some(kernel) = self.kernel.get() {
-            numbers.iter().for_each(|ino| _ = kernel.see_length(*ino));
         }
     }
 

@@ -7,7 +7,7 @@
 //! What is set of such a file goes with that (`set`). Who reads it again or seeks its end is answered from here (`reading`, `seeking`), and who
 //! locks it excludes nobody (`locks`).
 //!
-//! What cannot be written is told by the next fsync(2) or close(2) (`write_back`).
+//! What cannot be written is told by the next fsync(2) or close(2) (`conflicts`).
 //!
 //! Lock order: `WriteBehind::files` before the locks of `NodeCache` and `HandleMap`. A file's turn is held while messages are
 //! under way.
@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use mfs::client::{Answered, Returns};
 use mfs::clock::since_boot;
 use mfs::eager;
@@ -213,6 +214,7 @@ impl WriteBehind {
     pub fn look(&self, now: Duration) -> Vec<Key> {
         let is_due = |file: &File| {
             file.batch.as_ref().is_some_and(|batch| now.saturating_sub(batch.since) >= LATEST)
+                && file.turn.try_lock().is_ok()
         };
         let mut files = self.files.lock();
         let due: Vec<_> = files.iter().filter(|(_, f)| is_due(f)).map(|(key, _)| *key).collect();
@@ -233,11 +235,11 @@ impl WriteBehind {
         let Some(fs) = self.fs.get().and_then(Weak::upgrade).filter(|_| !due.is_empty()) else {
             return;
         };
-        tokio::spawn(async move {
-            for key in due {
-                fs.write_kept(key).await;
-            }
-        });
+        // Each by itself: the home of one may not answer.
+        for key in due {
+            let fs = Arc::clone(&fs);
+            tokio::spawn(async move { fs.write_kept(key).await });
+        }
     }
 
     /// Keeps a write; `false` if there is no lease, or no room.
@@ -509,9 +511,7 @@ impl MountedFs {
 
     /// All of it, of all files; at the end of the mount.
     pub(super) async fn write_all_kept(self: &Arc<Self>) {
-        for key in self.cache.behind.all() {
-            self.write_kept(key).await;
-        }
+        join_all(self.cache.behind.all().into_iter().map(|key| self.write_kept(key))).await;
     }
 
     /// An open for writing is closed: its home is about to be told, and takes the lease for returned.

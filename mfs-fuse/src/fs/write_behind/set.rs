@@ -32,6 +32,10 @@ impl MountedFs {
         if !cache.has(features::SETS) || !cache.is_valid(since_boot()) {
             return None;
         }
+        // What was stored through a mapping goes home before a time does.
+        if set.mtime.is_some() && self.cache.pages.may_be_stored_into((node, home)) {
+            return None;
+        }
         let writer = || self.handles.any_of(ino, true);
         let defers = cache.defers(since_boot(), asker.uid);
         let attr = self.cache.behind.set((node, home), asker, set, defers, &cache, writer)?;
@@ -104,9 +108,9 @@ impl WriteBehind {
             // It is about to be written.
             let writer = writer().filter(|handle| writes_behind(handle))?;
             let batch = Batch::begin(since_boot(), key, &writer, cache);
-            file.batch = Some(batch).filter(|batch| batch.is_of(asker));
+            file.batch = Some(batch).filter(|batch| batch.is_of(asker, set));
         }
-        let batch = file.batch.as_mut().filter(|batch| batch.is_of(asker))?;
+        let batch = file.batch.as_mut().filter(|batch| batch.is_of(asker, set))?;
         batch.set = batch.set.followed_by(set);
         Some(foreseen(attr, &batch.set, batch.parts.end()))
     }
@@ -115,7 +119,7 @@ impl WriteBehind {
     fn set_now(&self, key: Key, asker: Asker, set: &SetAttr) -> Option<bool> {
         let mut files = self.files.lock();
         let batch = files.get_mut(&key).and_then(|file| file.batch.as_mut());
-        batch.filter(|batch| batch.is_of(asker)).map(|batch| {
+        batch.filter(|batch| batch.is_of(asker, set)).map(|batch| {
             batch.set = batch.set.followed_by(set);
             batch.is_awaited = true;
             batch.parts.bytes() > 0
@@ -126,10 +130,13 @@ impl WriteBehind {
 // === impl Batch ===
 
 impl Batch {
-    /// Whether it is written by this user: what is set may be set by the same.
-    fn is_of(&self, asker: Asker) -> bool {
-        let opener = self.handle.as_open().map(|open| open.caller());
-        opener.is_some_and(|opener| (opener.uid, opener.gid) == (asker.uid, asker.gid))
+    /// Whether it is written by this user: what is set may be set by the same. An owner only by the same process, since another may
+    /// have other groups or capabilities.
+    fn is_of(&self, asker: Asker, set: &SetAttr) -> bool {
+        let Some(opener) = self.handle.as_open().map(|open| open.caller()) else { return false };
+        let is_same = || opener.pid == asker.tid || opener.pid == asker.pid();
+        (opener.uid, opener.gid) == (asker.uid, asker.gid)
+            && (set.uid.is_none() && set.gid.is_none() || is_same())
     }
 }
 

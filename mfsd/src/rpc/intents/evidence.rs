@@ -138,7 +138,7 @@ impl Evidence {
             // Its answer is needed: with the lease goes what tells its own change from those of others (`writers`).
             Operation::Write(op) if is_last_kept(op) => Self::Harmless,
             Operation::Write(op) => {
-                let open = opens.find(op.open).filter(T::appends)?;
+                let open = opens.find(op.open).filter(|open| op.is_append(T::appends(open)))?;
                 let Ok(Attr { size, .. }) = T::attr_of_open(&open) else {
                     return Some(Self::Silent);
                 };

@@ -324,10 +324,17 @@ impl FilePages {
     }
 
     /// This mount writes it, and the kernel does not change the pages that it keeps: it has dropped them, and what
-    /// is read again before the write is done may be what was there before.
-    pub(super) const fn begin_write(&mut self) {
+    /// is read again before the write is done may be what was there before. Says the kernel's numbers of it, if it may be
+    /// stored into.
+    pub(super) fn begin_write(&mut self) -> Vec<InodeNo> {
         self.writes += 1;
         self.crossed = self.last_fill;
+        if self.may_be_stored_into() { self.numbers() } else { Vec::new() }
+    }
+
+    /// Whether programs may be storing into pages that are written back whole.
+    pub(super) fn may_be_stored_into(&self) -> bool {
+        self.held.contains(Leases::DATA_WRITE)
     }
 
     /// A write is done.
