@@ -22,7 +22,7 @@ use crate::net::{Connector, Fate, Pulse};
 use crate::telemetry::metrics;
 use crate::types::op::Outcome;
 use crate::types::{Errno, NodeId, RequestId};
-use crate::wire::{ClientMessage, features};
+use crate::wire::{ClientMessage, ReturnLease, features};
 
 /// A connection without anything to do is cut after this.
 const IDLE: Duration = Duration::from_secs(60);
@@ -73,6 +73,8 @@ pub(super) struct Driver {
     awaited_until: Option<Instant>,
     /// Not before this is the bulk connection tried again.
     bulk_after: Instant,
+    /// That this client has settled, until its locks are taken again, too: the node lets others have locks when it hears that.
+    settled: Option<ReturnLease>,
 }
 
 /// The time of the runtime's timers, so that tests which hold the one hold the other.
@@ -115,6 +117,7 @@ impl Driver {
             last_use: now,
             awaited_until: None,
             bulk_after: now,
+            settled: None,
         }
     }
 
@@ -147,7 +150,9 @@ impl Driver {
                     self.hear(lane, generation, told);
                 }
                 returned = self.leases.returned() => {
-                    if let Some(open) = &self.control {
+                    if returned.files.is_empty() && self.session.is_reclaiming() {
+                        self.settled = Some(returned);
+                    } else if let Some(open) = &self.control {
                         open.send(ClientMessage::Return(returned));
                     }
                 }
@@ -367,13 +372,19 @@ impl Driver {
         if lane == Lane::Control
             && let Some(term) = self.leases.end()
         {
-            self.awaited_until = Some(now() + term);
+            (self.awaited_until, self.settled) = (Some(now() + term), None);
         }
         self.step(Event::Down(lane));
     }
 
     fn step(&mut self, event: Event) {
-        for action in self.session.step(now(), clock::since_boot(), event) {
+        let actions = self.session.step(now(), clock::since_boot(), event);
+        if let Some(settled) = self.settled.take_if(|_| !self.session.is_reclaiming())
+            && let Some(open) = &self.control
+        {
+            open.send(ClientMessage::Return(settled));
+        }
+        for action in actions {
             self.execute(action);
         }
     }

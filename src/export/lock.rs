@@ -63,7 +63,7 @@ impl OpenFile {
     pub fn set_lock(&self, lock: &SetLock, opener: u32) -> Result<(), Errno> {
         let SetLock { owner, family, kind, range, .. } = *lock;
         let pid = if lock.taking.pid == 0 { opener } else { lock.taking.pid };
-        let taking = Taking { pid, parked: None, ..lock.taking };
+        let taking = Taking { pid, parked: None, is_new: false, ..lock.taking };
         match family {
             LockFamily::Flock => self.flock(kind, taking),
             LockFamily::Range => self.set_range_lock(owner, kind, range, taking),
@@ -171,7 +171,8 @@ impl OpenFile {
                 let slot = self.0.tenant.budget.take()?;
                 // With the server's own rights: the open has established the caller's. For reading too, since
                 // the owner may have a second open for reading and lock through that.
-                let flags = if writes { OFlags::RDWR } else { OFlags::RDONLY };
+                // It writes nothing, and a file that is append-only is opened in no other way (chattr(1)).
+                let flags = if writes { OFlags::RDWR | OFlags::APPEND } else { OFlags::RDONLY };
                 (RangeCarrier::new(reopen(self.descriptor()?, flags)?), Some(slot))
             }
         };

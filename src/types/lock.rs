@@ -50,6 +50,8 @@ pub struct Taking {
     pub by: LockHolder,
     /// It is one that the process had where it was before, and that was parked there under this name.
     pub parked: Option<ParkingToken>,
+    /// Its program does not hold it yet, as it does one that is taken again in a new session: those come first.
+    pub is_new: bool,
 }
 
 /// Names locks that are parked while their processes move; chosen by the home of the job, and not to be guessed.

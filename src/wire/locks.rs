@@ -47,7 +47,7 @@ impl TryFrom<v1::TakenLock> for TakenLock {
                 pid: lock.pid,
                 namespace: lock.namespace,
                 by: value::lock_holder(lock.by_description),
-                parked: None,
+                ..Taking::default()
             },
         })
     }
@@ -157,7 +157,13 @@ mod tests {
         owner: LockOwner(7),
         kind: LockKind::Exclusive,
         range: LockRange { start: 5, end: 9 },
-        taking: Taking { pid: 17, namespace: 18, by: LockHolder::Description, parked: None },
+        taking: Taking {
+            pid: 17,
+            namespace: 18,
+            by: LockHolder::Description,
+            parked: None,
+            is_new: false,
+        },
     };
 
     #[test]

@@ -213,6 +213,7 @@ impl From<Operation> for Body {
                 namespace: o.taking.namespace,
                 by_description: o.taking.by == LockHolder::Description,
                 parked: field::encode_parked(o.taking.parked),
+                is_new: o.taking.is_new,
             }),
         }
     }
@@ -492,6 +493,7 @@ fn decode_on_open(body: Body) -> Result<Operation, Undecodable> {
                 namespace: o.namespace,
                 by: value::lock_holder(o.by_description),
                 parked: field::parked("set_lock.parked", &o.parked)?,
+                is_new: o.is_new,
             },
         }
         .into(),

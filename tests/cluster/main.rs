@@ -18,6 +18,7 @@ mod forming;
 mod frozen;
 mod held;
 mod kills;
+mod lapses;
 mod large_writes;
 mod late_answers;
 mod later;

@@ -20,6 +20,7 @@ mod fsx;
 mod getdents;
 mod kept_back;
 mod link;
+mod lock_threads;
 mod lseek;
 mod mkdir;
 mod mknod;
@@ -62,6 +63,7 @@ const CALLS: &[(&str, &[(&str, Case)])] = &[
     ("getdents", getdents::CASES),
     ("kept_back", kept_back::CASES),
     ("link", link::CASES),
+    ("lock_threads", lock_threads::CASES),
     ("lseek", lseek::CASES),
     ("mkdir", mkdir::CASES),
     ("mknod", mknod::CASES),

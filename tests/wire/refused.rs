@@ -54,6 +54,7 @@ fn open() -> v1::Open {
 
 fn set_lock() -> v1::SetLock {
     v1::SetLock {
+        is_new: false,
         open: 1,
         owner: 1,
         family: v1::LockFamily::Range as i32,

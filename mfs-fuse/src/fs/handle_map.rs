@@ -174,6 +174,8 @@ impl HandleMap {
             if opens.is_empty() {
                 inner.by_ino.remove(&open.ino);
                 inner.lockers.remove(&open.ino);
+            } else if let Some(lockers) = inner.lockers.get_mut(&open.ino) {
+                lockers.remove(fh.as_owner());
             }
             *inner.leaving.entry(open.ino).or_default() += 1;
         }
@@ -329,6 +331,15 @@ impl HandleMap {
     /// All numbers in use, for the end of a mount.
     pub fn all(&self) -> Vec<Fh> {
         self.inner.lock().handles.keys().copied().collect()
+    }
+}
+
+// === impl Fh ===
+
+impl Fh {
+    /// The owner of the locks that belong to this open (F_OFD_SETLK). The kernel's names of processes are hashes.
+    pub const fn as_owner(self) -> LockOwner {
+        LockOwner(self.0)
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mfs::client::session::Held;
 use mfs::clock::since_boot;
-use mfs::types::op::{self, HeldLock, LockFamily, LockKind, LockRange};
+use mfs::types::op::{self, HeldLock, LockFamily, LockHolder, LockKind, LockRange};
 use mfs::types::{Errno, InodeNo, LockOwner};
 
 use super::MountedFs;
@@ -43,6 +43,7 @@ impl MountedFs {
         let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
         self.bring_locks_home(asker, (open.node, open.home)).await?;
+        let owner = open.owner(fh, owner, LockHolder::Process);
         let ask = op::GetLock { open: open.bring_home(asker).await?, owner, kind, range };
         open.backing.call(&open.origin(asker), ask).await
     }
@@ -61,6 +62,7 @@ impl MountedFs {
         let (family, taking) = asker.locks(pid);
         let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
+        let owner = open.owner(fh, owner, taking.by);
         let lock = Held { owner, family, kind, range, taking };
         if family == LockFamily::Flock {
             return self.set_lock_there(asker, open, lock, wait).await;
@@ -96,6 +98,7 @@ impl MountedFs {
         let mut settled = false;
         // Who may be about to be restored does not wait before that is known.
         let (mut waits, mut taking) = (wait && !asker.is_apart(), taking);
+        taking.is_new = true;
         // A server waits by itself, the export never does.
         let waiter = self.lock_waiters.add(open.ino);
         loop {
@@ -110,6 +113,7 @@ impl MountedFs {
                     return Err(Errno::NoLck);
                 }
                 taking.parked = self.parked(asker).await;
+                taking.is_new = taking.parked.is_none();
                 let knew = std::mem::replace(&mut waits, wait && taking.parked.is_none());
                 if taking.parked.is_some() || waits && !knew {
                     continue;

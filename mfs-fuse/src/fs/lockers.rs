@@ -35,7 +35,7 @@ impl Lockers {
     /// It is answered; `granted` if by that what its owner holds.
     pub(super) fn end(&mut self, owner: LockOwner, granted: Option<Held>) {
         let Some(locker) = self.0.get_mut(&owner) else { return };
-        locker.under_way = locker.under_way.saturating_sub(1); // it may have closed the file meanwhile
+        locker.under_way = locker.under_way.saturating_sub(1);
         if let Some(lock) = granted {
             locker.held.apply(lock);
         }
@@ -78,6 +78,11 @@ impl Lockers {
 
     /// An owner closes the file, whereby its locks go. Whether it may have held some.
     pub(super) fn remove(&mut self, owner: LockOwner) -> bool {
+        // Another thread of it may yet be granted one.
+        if let Some(locker) = self.0.get_mut(&owner).filter(|locker| locker.under_way > 0) {
+            (locker.held, locker.is_vague) = (HeldLocks::default(), true);
+            return true;
+        }
         self.0.remove(&owner).is_some()
     }
 }

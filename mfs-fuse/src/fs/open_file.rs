@@ -10,15 +10,16 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU32;
 
 use mfs::sync::Mutex;
+use mfs::types::op::LockHolder;
 use mfs::types::{
-    Access, Attr, Caller, Errno, FileId, FileKind, InodeNo, NodeId, OpenFlags, OpenId, Timestamp,
-    op,
+    Access, Attr, Caller, Errno, FileId, FileKind, InodeNo, LockOwner, NodeId, OpenFlags, OpenId,
+    Timestamp, op,
 };
 
 use super::backing::{Backing, Origin};
 use super::cache::Proven;
 use super::growing::Following;
-use super::handle_map::Listed;
+use super::handle_map::{Fh, Listed};
 use super::home_open::HomeOpen;
 use super::pages::Kept;
 use super::process::Asker;
@@ -60,6 +61,8 @@ pub struct OpenFile {
     /// The times of the file when it was read last and that could have changed the first of them: of the last access,
     /// of data and of attributes.
     read_at: Mutex<Option<[Timestamp; 3]>>,
+    /// What the kernel calls it as the owner of locks, once it has taken one.
+    described: OnceLock<LockOwner>,
     /// Why nothing can be done through it any more.
     lost: OnceLock<Errno>,
 }
@@ -139,7 +142,7 @@ impl OpenFile {
         opener: Opener,
         following: Option<Following>,
     ) -> Self {
-        let (listing, kept, job, read_at, lost) = Default::default();
+        let (listing, kept, job, read_at, described, lost) = Default::default();
         Self {
             ino,
             home,
@@ -155,6 +158,7 @@ impl OpenFile {
             syncs: false,
             writes_behind: false,
             read_at,
+            described,
             lost,
         }
     }
@@ -166,6 +170,15 @@ impl OpenFile {
         // Of what is used directly nobody tells when it was read.
         matches!(self.backing, Backing::Local(_))
             || self.read_at.lock().replace(times) != Some(times)
+    }
+
+    /// Whose a lock is that is asked for through this open, `fh`. The kernel names a description by its address, which the next
+    /// one has before the home has heard that this one is closed.
+    pub fn owner(&self, fh: Fh, named: LockOwner, by: LockHolder) -> LockOwner {
+        if by == LockHolder::Description {
+            self.described.get_or_init(|| named);
+        }
+        if self.described.get() == Some(&named) { fh.as_owner() } else { named }
     }
 
     /// Whether it is a directory that was opened here alone.

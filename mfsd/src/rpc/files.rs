@@ -126,6 +126,7 @@ impl<T: Tree> FilesService<T> {
                 verifier: instance.verifier,
                 limits,
                 settling: Settling::after(grace.as_ref()),
+                lapsed: Default::default(),
                 coherence: Coherence::new(
                     terms,
                     grace,
@@ -204,6 +205,7 @@ impl<T: Tree> FilesService<T> {
                 _ = rests.tick() => {
                     self.dispatch.review_beside();
                     self.dispatch.review_writers();
+                    self.dispatch.lapsed.tick(clock::since_boot());
                     if self.dispatch.settling.is_over() {
                         self.dispatch.coherence.settled();
                     }
@@ -241,7 +243,7 @@ impl<T: Tree> FilesService<T> {
             );
             m::SERVER_SESSIONS_EXPIRED.add_one();
             self.dispatch.coherence.cut(session.id);
-            self.dispatch.close(&session);
+            self.dispatch.lapse(&session);
         }
         self.dispatch.settling.tick(clock::since_boot());
         for session in self.dispatch.coherence.tick() {
@@ -251,7 +253,7 @@ impl<T: Tree> FilesService<T> {
                     "a mount of this peer did not give back leases within {} s: its session is ended",
                     self.settings.limits.patience.as_secs()
                 );
-                self.dispatch.close(&session);
+                self.dispatch.lapse(&session);
             }
         }
         self.dispatch.sweep_all();
@@ -288,7 +290,7 @@ impl<T: Tree> FilesService<T> {
             self.sessions.attach(owner, hello.session, || self.dispatch.tree.tenant(peer.node))?;
         if let Some(evicted) = evicted {
             self.dispatch.coherence.cut(evicted.id);
-            self.dispatch.close(&evicted);
+            self.dispatch.lapse(&evicted);
         }
         if !attachment.resumed {
             self.dispatch.once.intents.begin(attachment.session.id, owner);

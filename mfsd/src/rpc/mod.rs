@@ -12,7 +12,7 @@
 //!   Lane::inner, Dispatch::sweeping                      (leaves)
 //!   Lines::waiting, Batches::open                        (leaves)
 //!   Intents::inner                                       (a leaf)
-//!   Settling::inner                                      (a leaf)
+//!   Settling::inner, Lapsed::clients                     (leaves)
 //!   Ledger::names                                        (a leaf; files are written under it)
 //!   Dispatch::parked                                     (a leaf)
 //!   LockWaiters::queues                                  (never with any other)
@@ -35,6 +35,7 @@ mod instance;
 mod intents;
 mod kept;
 mod lane;
+mod lapsed;
 mod leasing;
 mod ledger;
 mod limits;

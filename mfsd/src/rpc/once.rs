@@ -114,7 +114,11 @@ impl Once {
                 }
             }
         }
-        self.intents.intend(&first, &evidence);
+        if !self.intents.intend(&first, again, &evidence) {
+            let over =
+                Refusal::new(ProtocolCode::UnknownSession, "the session is over: greet again");
+            return Answered::Now(Err(Failure::Protocol(over)));
+        }
         let answer = execute(operation);
         self.intents.finish(&first, &answer);
         Answered::Now(answer)

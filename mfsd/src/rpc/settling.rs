@@ -2,7 +2,8 @@
 //!
 //! A mount that greets again has forgotten its leases, but what programs have stored under them reaches this
 //! node only afterwards. Until it says that it has (ReturnLease without files), or cannot come any more, what
-//! a file holds is not known: whoever reads data waits. Changes do not, beyond the grace of the leases: the
+//! a file holds is not known: whoever reads data waits. So does who wants a lock: a mount says it when it has taken its own
+//! again. Changes do not, beyond the grace of the leases: the
 //! writing back is one.
 //!
 //! Lock order: `Settling::inner` is a leaf; what waited goes on without it.

@@ -167,6 +167,7 @@ impl<T: Tree> Conversation<T> {
             }
             Ok(ClientMessage::Return(lease)) if lease.files.is_empty() => {
                 self.service.dispatch.settling.settled(ledger::name_of(&session.owner));
+                self.service.dispatch.lapsed.end(&session.owner);
                 Next::Go
             }
             Ok(ClientMessage::Return(lease)) => {

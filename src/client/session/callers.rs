@@ -85,6 +85,9 @@ impl Session {
             self.requests.remove(id);
         } else {
             item.role = Role::GivenUp;
+            if matches!(operation, Operation::SetLock(_)) {
+                self.requests.doubt(id);
+            }
             if self.is_up(lane) {
                 self.cancel_wait(id, out);
             } else {
@@ -108,7 +111,7 @@ impl Session {
                 self.give_up(id, out);
                 out.push(Action::Answer(id, answer));
             }
-            Some(Role::GivenUp | Role::Cleanup) | None => {}
+            Some(Role::GivenUp | Role::Cleanup | Role::Undo) | None => {}
         }
     }
 
@@ -162,7 +165,7 @@ impl Session {
                 Some(Role::GivenUp) => self.settle_given_up(id),
                 // The server's time to open again runs only while it could answer.
                 Some(Role::Reclaim(_)) => self.requests.set_deadline(id, Deadline::NEVER),
-                Some(Role::Call { .. } | Role::Cleanup) | None => {}
+                Some(Role::Call { .. } | Role::Cleanup | Role::Undo) | None => {}
             }
         }
     }

@@ -81,6 +81,18 @@ impl HeldLocks {
         last.is_some_and(|held| held.range.start < range.start && held.range.end > range.end)
     }
 
+    /// The first lock of an owner that covers a byte of this range.
+    pub(super) fn first_in(&self, owner: LockOwner, range: LockRange) -> Option<Held> {
+        let later = || self.ranges.range((owner, range.start)..=(owner, range.end)).next();
+        let at_start = self.last_in(owner, LockRange { end: range.start, ..range });
+        at_start.or_else(|| later().map(|(_, held)| *held))
+    }
+
+    /// That of flock(2).
+    pub(super) const fn flock(&self) -> Option<Held> {
+        self.flock
+    }
+
     /// How many are held.
     pub fn len(&self) -> usize {
         self.ranges.len() + usize::from(self.flock.is_some())

@@ -12,7 +12,7 @@
 //! * In a new session an operation whose outcome is unknown and that may not be repeated is sent again with
 //!   the name that it had first, so that a server which knows what became of it says so. Where nobody
 //!   knows, its caller is answered EIO; everything else goes on.
-//! * What the server holds for a caller who gave up (an open, a lock) is given back.
+//! * What the server holds for a caller who gave up (an open, a lock) is given back, and nothing else (`undoing`).
 
 mod callers;
 mod locks;
@@ -27,6 +27,7 @@ mod sending;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod undoing;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -297,6 +298,11 @@ impl Session {
     /// Whether there is something to do over a connection, or something the server holds for it.
     pub fn wants_connection(&self) -> bool {
         !self.requests.is_empty() || !self.opens.is_empty()
+    }
+
+    /// Whether opens and locks of the session before are yet to be established.
+    pub const fn is_reclaiming(&self) -> bool {
+        matches!(self.state, State::Reclaiming(_))
     }
 
     /// Whether requests with data wait, so that the connection for them is worth making.

@@ -117,9 +117,6 @@ pub(super) fn undo_of(operation: &Operation) -> Option<Operation> {
     match operation {
         Operation::Open(o) => Some(Release { open: o.open }.into()),
         Operation::Create(o) => Some(Release { open: o.open }.into()),
-        Operation::SetLock(o) if o.kind != LockKind::Unlock => {
-            Some(SetLock { kind: LockKind::Unlock, wait: false, ..o.clone() }.into())
-        }
         _ => None,
     }
 }
@@ -193,7 +190,6 @@ mod tests {
 
     #[test]
     fn a_lock_that_nobody_wants_any_more_is_undone() {
-        assert_eq!(undo_of(&lock(LockKind::Shared, true)), Some(lock(LockKind::Unlock, false)));
         assert_eq!(undo_of(&lock(LockKind::Unlock, false)), None);
         assert!(must_happen(&lock(LockKind::Unlock, false)));
     }

@@ -2,10 +2,15 @@
 //! locks, and whether writes were acknowledged that a reboot of the server may have lost.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::locks::{Held, HeldLocks};
-use crate::types::op::{LockKind, Open, Opened, Operation, Outcome, SetLock};
+use crate::types::op::{
+    LockFamily, LockKind, LockRange, Open, Opened, Operation, Outcome, SetLock, Taking,
+};
 use crate::types::{
     Access, Caller, Errno, FileId, LockOwner, MAX_RANGES, OpenFlags, OpenId, OpenProof,
 };
@@ -34,16 +39,23 @@ struct Remembered {
     /// It is written and may be executed, which its home refuses as long as it is open (ETXTBSY).
     is_program: bool,
     locks: HeldLocks,
-    /// When the last write through it was acknowledged, by [`Opens::clock`]; 0 if all are on the disk.
-    last_write: u64,
     /// The server may have lost writes, and nobody was told yet.
     writes_lost: bool,
+}
+
+/// One file that is open.
+#[derive(Debug, Default)]
+struct File {
+    opens: SmallVec<[OpenId; 2]>,
+    /// When the last write was acknowledged, through whichever open, by [`Opens::clock`]; 0 if all are on the disk.
+    last_write: u64,
 }
 
 /// All opens of a session.
 #[derive(Debug, Default)]
 pub(super) struct Opens {
     table: HashMap<OpenId, Remembered>,
+    files: HashMap<FileId, File>,
     clock: u64,
 }
 
@@ -132,9 +144,7 @@ impl Opens {
     /// established again.
     pub(super) fn note_request(&mut self, operation: &Operation) {
         match operation {
-            Operation::Release(o) => {
-                self.table.remove(&o.open);
-            }
+            Operation::Release(o) => self.forget(o.open),
             Operation::Flush(o) => {
                 if let Some(owner) = o.owner {
                     self.release_owner(o.open, owner);
@@ -147,13 +157,50 @@ impl Opens {
         }
     }
 
-    /// The server may have lost what it had acknowledged: every open with writes that were not synced
-    /// must say so once.
-    pub(super) fn lose_writes(&mut self) {
-        for open in self.table.values_mut().filter(|o| o.last_write > 0) {
-            open.last_write = 0;
-            open.writes_lost = true;
+    /// A lock was not granted. The kernel gives that of flock(2) up before it tries for one of the other kind.
+    pub(super) fn note_refusal(&mut self, set: &SetLock) {
+        let flock = self.table.get(&set.open).and_then(|o| o.locks.flock());
+        if set.family == LockFamily::Flock && flock.is_some_and(|held| held.kind != set.kind) {
+            self.note_lock(&SetLock { kind: LockKind::Unlock, ..set.clone() });
         }
+    }
+
+    /// Whether two opens are of one file.
+    pub(super) fn is_same_file(&self, one: OpenId, other: OpenId) -> bool {
+        let file = |open| self.table.get(&open).map(|o| &o.file);
+        one == other || file(one).is_some_and(|one| Some(one) == file(other))
+    }
+
+    /// The request that makes the first bytes of a lock what its owner is known to hold there, as far as that is alike.
+    pub(super) fn as_held(&self, lock: &SetLock) -> SetLock {
+        let SetLock { open, owner, range, .. } = *lock;
+        let nothing = SetLock { kind: LockKind::Unlock, ..lock.clone() };
+        let again = |open, Held { kind, taking, .. }| SetLock { open, kind, taking, ..nothing };
+        if lock.family == LockFamily::Flock {
+            let held = self.table.get(&open).and_then(|o| o.locks.flock());
+            return held.map_or(nothing.clone(), |held| again(open, held));
+        }
+        let first = |open| Some((open, self.table.get(&open)?.locks.first_in(owner, range)?));
+        let firsts = self.of_its_file(open).into_iter().filter_map(first);
+        match firsts.min_by_key(|(_, held)| held.range.start) {
+            Some((_, held)) if held.range.start > range.start => {
+                SetLock { range: LockRange { end: held.range.start - 1, ..range }, ..nothing }
+            }
+            Some((open, held)) => {
+                let range = LockRange { end: held.range.end.min(range.end), ..range };
+                SetLock { range, ..again(open, held) }
+            }
+            None => nothing,
+        }
+    }
+
+    /// The server may have lost what it had acknowledged: every open for writing of a file with writes that were not synced
+    /// must say so once, as fsync(2) is about all of the file.
+    pub(super) fn lose_writes(&mut self) {
+        for open in self.table.values_mut().filter(|o| o.access.writes()) {
+            open.writes_lost |= self.files.get(&open.file).is_some_and(|file| file.last_write > 0);
+        }
+        self.files.values_mut().for_each(|file| file.last_write = 0);
     }
 
     /// Takes the news that writes through the open were lost; true at most once for each loss.
@@ -174,15 +221,24 @@ impl Opens {
     }
 
     /// The requests that take the locks of `open` again; they wait for `RELOCK_WAIT` (see there).
-    pub(super) fn relocking(&self, open: OpenId) -> Vec<(Arc<Caller>, Operation)> {
+    pub(super) fn relocking(&self, open: OpenId) -> Vec<(Arc<Caller>, SetLock)> {
         let Some(o) = self.table.get(&open) else { return Vec::new() };
         o.locks
             .iter()
             .map(|Held { owner, family, kind, range, taking }| {
                 let again = SetLock { open, owner, family, kind, range, wait: true, taking };
-                (Arc::clone(&o.caller), again.into())
+                (Arc::clone(&o.caller), again)
             })
             .collect()
+    }
+
+    /// The same, and they are forgotten.
+    pub(super) fn take_locks(&mut self, open: OpenId) -> Vec<(Arc<Caller>, SetLock)> {
+        let all = self.relocking(open);
+        if let Some(open) = self.table.get_mut(&open) {
+            open.locks = HeldLocks::default();
+        }
+        all
     }
 
     fn remember(
@@ -202,48 +258,62 @@ impl Opens {
             state: OpenState::Live,
             is_program: access.writes() && may_be_executed(opened.entry.attr.mode),
             locks: HeldLocks::default(),
-            last_write: 0,
             writes_lost: false,
         };
+        self.forget(open);
+        self.files.entry(remembered.file.clone()).or_default().opens.push(open);
         self.table.insert(open, remembered);
+    }
+
+    fn forget(&mut self, open: OpenId) {
+        let Some(Remembered { file, .. }) = self.table.remove(&open) else { return };
+        let Entry::Occupied(mut file) = self.files.entry(file) else { return };
+        file.get_mut().opens.retain(|other| *other != open);
+        if file.get().opens.is_empty() {
+            file.remove();
+        }
+    }
+
+    fn file_of(&mut self, open: OpenId) -> Option<&mut File> {
+        self.files.get_mut(&self.table.get(&open)?.file)
+    }
+
+    /// All opens of the file of this one.
+    fn of_its_file(&self, open: OpenId) -> SmallVec<[OpenId; 2]> {
+        let file = self.table.get(&open).and_then(|o| self.files.get(&o.file));
+        file.map(|file| file.opens.clone()).unwrap_or_default()
     }
 
     fn note_write(&mut self, open: OpenId) {
         self.clock += 1;
-        if let Some(open) = self.table.get_mut(&open) {
-            open.last_write = self.clock;
+        let clock = self.clock;
+        if let Some(file) = self.file_of(open) {
+            file.last_write = clock;
         }
     }
 
     /// A sync brings to the disk what was acknowledged before it was sent, through whichever open of the
     /// file it was written.
     fn note_sync(&mut self, open: OpenId, sent_at: u64) {
-        let Some(file) = self.table.get(&open).map(|o| o.file.clone()) else { return };
-        for other in self.table.values_mut().filter(|o| o.file == file) {
-            if other.last_write <= sent_at {
-                other.last_write = 0;
-            }
+        if let Some(file) = self.file_of(open).filter(|file| file.last_write <= sent_at) {
+            file.last_write = 0;
         }
     }
 
     /// Whether an unlock may make more ranges than the server takes: then only its answer says what is held.
     fn may_be_refused(&self, unlock: &SetLock) -> bool {
-        let Some(open) = self.table.get(&unlock.open) else { return false };
-        let locks = || self.table.values().filter(|o| o.file == open.file).map(|o| &o.locks);
+        let opens = self.of_its_file(unlock.open);
+        let locks = || opens.iter().filter_map(|open| self.table.get(open)).map(|o| &o.locks);
         locks().map(HeldLocks::len).sum::<usize>() >= MAX_RANGES
             && locks().any(|locks| locks.surrounds(unlock.owner, unlock.range))
     }
 
     fn note_lock(&mut self, set: &SetLock) {
         let SetLock { open, owner, family, kind, range, wait: _, taking } = *set;
-        let lock = Held { owner, family, kind, range, taking };
-        let Some(file) = self.table.get(&open).map(|o| o.file.clone()) else { return };
-        if family == crate::types::op::LockFamily::Range {
+        let lock = Held { owner, family, kind, range, taking: Taking { is_new: false, ..taking } };
+        if family == LockFamily::Range {
             // Range locks belong to the owner and the file, through whichever open they were taken.
-            for (_, other) in self.table.iter_mut().filter(|(id, o)| **id != open && o.file == file)
-            {
-                other.locks.cut(&lock);
-            }
+            self.change_locks(open, |locks| locks.cut(&lock));
         }
         if let Some(open) = self.table.get_mut(&open) {
             open.locks.apply(lock);
@@ -251,9 +321,13 @@ impl Opens {
     }
 
     fn release_owner(&mut self, open: OpenId, owner: LockOwner) {
-        let Some(file) = self.table.get(&open).map(|o| o.file.clone()) else { return };
-        for other in self.table.values_mut().filter(|o| o.file == file) {
-            other.locks.release_owner(owner);
+        self.change_locks(open, |locks| locks.release_owner(owner));
+    }
+
+    /// Changes the locks of all opens of the file of this one.
+    fn change_locks(&mut self, open: OpenId, change: impl Fn(&mut HeldLocks)) {
+        for open in self.of_its_file(open) {
+            self.table.get_mut(&open).into_iter().for_each(|open| change(&mut open.locks));
         }
     }
 }

@@ -85,7 +85,7 @@ impl Session {
         let Some(item) = self.requests.get(id) else { return };
         match item.role {
             // What they would have ended, or established, has ended with the old session.
-            Role::GivenUp | Role::Cleanup | Role::Reclaim(_) => {
+            Role::GivenUp | Role::Cleanup | Role::Undo | Role::Reclaim(_) => {
                 self.requests.remove(id);
             }
             Role::Call { .. } if item.sent.is_none() => {}
@@ -124,8 +124,8 @@ impl Session {
         result: Result<(), Errno>,
         out: &mut Vec<Action>,
     ) {
-        if self.opens.state(open).is_none() {
-            return; // closed meanwhile; its Release waits behind
+        if matches!(self.opens.state(open), None | Some(OpenState::Lost(_))) {
+            return; // closed or lost meanwhile; its Release waits behind
         }
         match result {
             Ok(()) => {
@@ -134,7 +134,7 @@ impl Session {
                     self.opens.set_state(open, OpenState::Live);
                     for (caller, lock) in self.opens.relocking(open) {
                         let item = Item::new(
-                            Ask::Operation(lock),
+                            Ask::Operation(lock.into()),
                             caller,
                             Class::Reclaim,
                             Role::Reclaim(open),
@@ -146,9 +146,17 @@ impl Session {
             Err(errno) => {
                 // A program that believes it holds a lock must not go on when another holds it now.
                 let errno = if errno == Errno::Stale { Errno::Stale } else { Errno::Io };
-                self.opens.set_state(open, OpenState::Lost(errno));
-                out.push(Action::Note(Note::NotReclaimed(open, errno)));
+                self.lose(open, errno, out);
             }
         }
+    }
+
+    /// All that is done with an open fails from now on. So does unlocking: the locks that are left to it are released now.
+    pub(super) fn lose(&mut self, open: OpenId, errno: Errno, out: &mut Vec<Action>) {
+        for (caller, lock) in self.opens.take_locks(open) {
+            self.undo_lock(caller, lock);
+        }
+        self.opens.set_state(open, OpenState::Lost(errno));
+        out.push(Action::Note(Note::NotReclaimed(open, errno)));
     }
 }

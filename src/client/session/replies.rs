@@ -46,6 +46,11 @@ impl Session {
         let Some(item) = self.requests.remove(id) else { return };
         self.give_back_slot(&item);
         let Ask::Operation(operation) = &item.ask else { return };
+        if let (Operation::SetLock(lock), Err(Errno::Again | Errno::Intr)) =
+            (operation, &answered.result)
+        {
+            self.opens.note_refusal(lock);
+        }
         match item.role {
             Role::Call { .. } => {
                 let sent_at = item.sent.map_or(0, |sent| sent.clock);
@@ -57,12 +62,18 @@ impl Session {
                 }
                 out.push(Action::Answer(id, answered));
             }
-            Role::GivenUp => {
-                if let (Ok(_), Some(undo)) = (&answered.result, nature::undo_of(operation)) {
+            Role::GivenUp if answered.result.is_ok() => {
+                if let Operation::SetLock(lock) = operation {
+                    self.undo_lock(item.caller, lock.clone());
+                } else if let Some(undo) = nature::undo_of(operation) {
                     self.clean_up(item.caller, undo);
                 }
             }
-            Role::Cleanup => {}
+            // It was made a shared one for a moment, and another has come in.
+            Role::Undo if answered.result == Err(Errno::Again) => {
+                nature::opens_of(operation).for_each(|open| self.lose(open, Errno::Io, out));
+            }
+            Role::GivenUp | Role::Cleanup | Role::Undo => {}
             Role::Reclaim(open) => self.reclaimed(open, operation, answered.result.map(drop), out),
         }
     }

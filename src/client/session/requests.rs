@@ -23,6 +23,8 @@ pub(super) enum Role {
     GivenUp,
     /// Ends something at the server for nobody in particular.
     Cleanup,
+    /// Sets a lock back that was granted to nobody.
+    Undo,
     /// Establishes an open, or a lock of it, in a new session.
     Reclaim(OpenId),
 }
@@ -65,6 +67,8 @@ pub(super) struct Requests {
     queues: [BTreeSet<RequestId>; Class::ALL.len()],
     flying: [BTreeSet<RequestId>; Class::ALL.len()],
     deadlines: BTreeSet<(Instant, RequestId)>,
+    /// Locks that were given up or are being undone.
+    doubted: BTreeSet<RequestId>,
 }
 
 // === impl Class ===
@@ -147,7 +151,18 @@ impl Requests {
         let item = self.items.remove(&id)?;
         self.queues[item.class as usize].remove(&id);
         self.flying[item.class as usize].remove(&id);
+        self.doubted.remove(&id);
         Some(item)
+    }
+
+    /// Until this request is over it is not known what the owner of its lock holds.
+    pub(super) fn doubt(&mut self, id: RequestId) {
+        self.doubted.insert(id);
+    }
+
+    /// The requests of which that is so.
+    pub(super) fn doubted(&self) -> impl Iterator<Item = RequestId> {
+        self.doubted.iter().copied()
     }
 
     pub(super) fn get(&self, id: RequestId) -> Option<&Item> {

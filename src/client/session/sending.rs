@@ -42,6 +42,9 @@ impl Session {
         while self.requests.in_flight(class) < self.limit(class) {
             let Some(id) = self.requests.next_queued(class, after) else { return };
             after = Some(id);
+            if !self.takes_its_turn(now, id) {
+                continue;
+            }
             let Some(item) = self.requests.get(id) else { return };
             let (Ask::Operation(operation), Some(welcome)) = (&item.ask, self.welcome()) else {
                 let root = self.welcome().map(|welcome| welcome.root.clone());
@@ -54,6 +57,7 @@ impl Session {
             if class != Class::Reclaim {
                 match needed.find(|state| *state != OpenState::Live) {
                     Some(OpenState::Reopening) => continue,
+                    Some(OpenState::Lost(_)) if item.role == Role::Undo => {}
                     Some(OpenState::Lost(errno)) => {
                         if let Role::Call { .. } = item.role {
                             out.push(Action::Answer(id, Answered::without(Err(errno))));

@@ -132,10 +132,10 @@ impl MountedFs {
     ) -> bool {
         let Some(handle) = self.handles.find(fh) else { return false };
         let open = handle.as_open().filter(|open| locks_here(open));
-        if !open.is_some_and(|open| self.cache.behind.is_leased((open.node, open.home))) {
-            return false;
-        }
+        let is_leased = |open: &&OpenFile| self.cache.behind.is_leased((open.node, open.home));
+        let Some(open) = open.filter(is_leased) else { return false };
         let (family, by) = asker.locks_by();
+        let owner = open.owner(fh, owner, by);
         // Who that is is looked for if its home is ever told.
         let taking = Taking { pid: asker.tid, by, ..Taking::default() };
         family == LockFamily::Range

@@ -152,7 +152,7 @@ mod tests {
             owner: LockOwner(1),
             kind,
             range: LockRange::ALL,
-            taking: Taking { pid, namespace, by, parked: None },
+            taking: Taking { pid, namespace, by, ..Taking::default() },
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mfs::clock::{self, since_boot};
-use mfs::types::op::{LockFamily, LockKind, Outcome, SetLock};
+use mfs::types::op::{LockFamily, LockKind, Operation, Outcome, SetLock};
 use mfs::types::{DataVersion, Errno, FileKind, InodeNo, Leases, OpenId};
 use mfs::wire::{Failure, features};
 
@@ -75,7 +75,16 @@ impl<T: Tree> Job<T> {
     }
 
     fn attempt_lock(&self, lock: &SetLock) -> Answer {
-        self.dispatch.attempt_lock(&self.session, &self.caller, lock, &self.opens()?)
+        let is_held = lock.kind != LockKind::Unlock && !lock.taking.is_new;
+        let ino = is_held.then(|| self.session.opens.lock().ino(lock.open)).flatten();
+        if ino.is_some_and(|ino| self.dispatch.lapsed.has_lost(&self.session.owner, ino)) {
+            return Err(Failure::File(Errno::NoLck));
+        }
+        let answer = self.dispatch.attempt_lock(&self.session, &self.caller, lock, &self.opens()?);
+        if let (Some(ino), Err(Failure::File(Errno::Again))) = (ino, &answer) {
+            self.dispatch.lapsed.contested(&self.session.owner, ino);
+        }
+        answer
     }
 
     /// Queues for a lock that is held.
@@ -101,5 +110,13 @@ impl<T: Tree> Job<T> {
         dispatch.locks.add(ino, waiter);
         // It may have been released between the attempt and now.
         dispatch.locks.sweep(ino, clock::now());
+    }
+}
+
+/// Whether the answer to an operation depends on locks that clients have yet to take again after a restart.
+pub(super) fn comes_after_reclaims(operation: &Operation) -> bool {
+    match operation {
+        Operation::SetLock(lock) => lock.taking.is_new && lock.kind != LockKind::Unlock,
+        other => matches!(other, Operation::GetLock(_)),
     }
 }

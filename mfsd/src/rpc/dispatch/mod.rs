@@ -2,6 +2,7 @@
 //! block, locks and open files after. What was begun is finished, whatever becomes of its stream.
 
 mod batches;
+mod ending;
 mod entering;
 mod filling;
 mod lines;
@@ -22,7 +23,8 @@ use mfs::lease::Touch;
 use mfs::sync::Mutex;
 use mfs::types::op::{Create, GetAttr, Open, Operation, Outcome, SetLock};
 use mfs::types::{
-    Caller, Epoch, Errno, InodeNo, Leases, NodeId, OpenFlags, OpenId, RequestId, Verifier,
+    Caller, DataVersion, Epoch, Errno, InodeNo, Leases, NodeId, OpenFlags, OpenId, RequestId,
+    Verifier,
 };
 use mfs::wire::{Failure, ProtocolCode, Refusal, Request};
 
@@ -32,6 +34,7 @@ use self::lines::{Head, Lines};
 use super::coherence::{Asked, Asker, ChangeHold, ClaimHold, Coherence};
 use super::effects::{Effects, Keeping};
 use super::lane;
+use super::lapsed::Lapsed;
 use super::ledger;
 use super::limits::Limits;
 use super::lock_waiters::LockWaiters;
@@ -40,7 +43,7 @@ use super::once::{Answered, Named, Once};
 use super::opens_of::OpensOf;
 use super::parked::ParkedLocks;
 use super::run::{Answer, Granted, Responder, panic_text};
-use super::session::{Ended, Session};
+use super::session::Session;
 use super::settling::Settling;
 use super::sink::{Executed, Sink};
 use super::tree::{Opens, Tree};
@@ -56,6 +59,8 @@ pub(super) struct Dispatch<T: Tree> {
     pub(super) verifier: Verifier,
     /// Who may have changed pages of before a restart.
     pub(super) settling: Settling,
+    /// Who was cut off for longer than its session lived.
+    pub(super) lapsed: Lapsed,
     pub(super) limits: Limits,
     pub(super) coherence: Arc<Coherence>,
     pub(super) neighbours: Arc<Neighbours>,
@@ -184,22 +189,6 @@ impl<T: Tree> Dispatch<T> {
         }));
     }
 
-    /// Closes what a session owned.
-    pub(super) fn close(self: &Arc<Self>, session: &Session<T>) {
-        let Ended { opens, tenant } = session.end();
-        self.once.intents.end(session.id, &session.owner);
-        let (dispatch, owner) = (Arc::clone(self), session.owner);
-        self.tree.spawn(Box::new(move || {
-            let files: Vec<_> = opens.iter().filter_map(|held| held.ino).collect();
-            dispatch.anchor(&owner, &opens);
-            drop(opens);
-            drop(tenant);
-            for ino in files {
-                dispatch.released(Some(ino));
-            }
-        }));
-    }
-
     /// Executes, with a panic caught: it concerns this request alone, and its guards have undone what
     /// they had to while it unwound.
     pub(super) fn execute(
@@ -271,6 +260,8 @@ impl<T: Tree> Job<T> {
             Some((_, keeping)) => keeping == Keeping::Pages,
             // What programs were answered by the mounts of before may not be done yet; none needs to look for that. But
             // the attributes of an open file are part of a fill, which its mount waits for before it has settled.
+            // They have locks to take again.
+            None if locking::comes_after_reclaims(&self.operation) => false,
             None if is_look && dispatch.tree.may_be_told_later() => is_of_open,
             // What was kept back changes sizes and times, too.
             None if effects.attributes.is_some() && !dispatch.coherence.writers.is_empty() => true,
@@ -356,7 +347,9 @@ impl<T: Tree> Job<T> {
     fn run(self) -> Option<impl FnOnce() + use<T>> {
         self.dispatch.close_released(&self.session);
         if self.until.is_some_and(|until| clock::now() >= until) {
-            self.finish(Err(Failure::File(Errno::TimedOut)), Executed::No);
+            // Who waits for a lock asks again.
+            let late = if self.given_up.is_some() { Errno::Again } else { Errno::TimedOut };
+            self.finish(Err(Failure::File(late)), Executed::No);
         } else if self.given_up.as_ref().is_some_and(|(_, flag)| flag.load(Ordering::Acquire)) {
             self.finish(Err(Failure::File(Errno::Intr)), Executed::No);
         } else {
@@ -561,6 +554,12 @@ impl<T: Tree> Job<T> {
             (Operation::Open(Open { open, access, proof, .. }), Outcome::Opened(opened)) => {
                 let ino = opened.entry.attr.ino;
                 self.session.opens.lock().identify(*open, ino, access.writes());
+                // What is written past this daemon its own programs may have changed.
+                if proof.is_some() && !self.dispatch.is_used_past(&self.session, &opened.entry.file)
+                {
+                    let version = DataVersion::of(&opened.entry.attr);
+                    self.dispatch.lapsed.reopened(&self.session.owner, ino, &version);
+                }
                 // Of one that was open before it is not known whether its client keeps pages.
                 if access.reads() && proof.is_some() {
                     self.dispatch.keep_length(&self.session, *open);

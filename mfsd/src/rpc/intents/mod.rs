@@ -3,8 +3,8 @@
 //!
 //! A once-only request is noted before it is executed, and its answer before it is sent. The next daemon looks,
 //! before it serves anybody, what became of those that have no answer ([`Evidence`]); so in the end each
-//! request of a session that was noted was answered, was never begun, or is one of which nobody knows. Of a
-//! session that is not noted, or is over, nobody knows anything.
+//! request of a session that was noted was answered, was never begun, or is one of which nobody knows. So it is
+//! of a session whose client was cut off. Of one that is not noted, or has said goodbye, nobody knows anything.
 //!
 //! Lives in the runtime directory, which a boot empties. It says what files are named, and holds pieces of
 //! them: it is root's alone.
@@ -66,7 +66,7 @@ struct Noted {
     at: Index,
     owner: Owner,
     order: u64,
-    /// It was over when this daemon began.
+    /// It was over when this daemon began, or has lapsed since.
     over: bool,
     /// The last request of each slot.
     slots: HashMap<Slot, Last>,
@@ -121,16 +121,27 @@ impl Intents {
         }
     }
 
+    /// A session is over, and its client may ask in another what became of its requests.
+    pub(super) fn lapse(&self, session: SessionId) {
+        if let Some(noted) = self.inner.lock().sessions.get_mut(&session) {
+            noted.over = true;
+        }
+    }
+
     /// What became of a request that was sent first in a session which is over now.
     pub(super) fn ask(&self, owner: &Owner, first: &Origin) -> Fate {
         self.inner.lock().ask(owner, first)
     }
 
-    /// A request is about to be executed.
-    pub(super) fn intend(&self, first: &Origin, evidence: &Evidence) {
+    /// A request is about to be executed; `again`: for a later session than that of its name. `false`: it must not be, since its
+    /// own is over, and the next one may be told that it was never begun.
+    pub(super) fn intend(&self, first: &Origin, again: bool, evidence: &Evidence) -> bool {
         let mut inner = self.inner.lock();
         if inner.store.is_none() {
-            return;
+            return true;
+        }
+        if !again && inner.sessions.get(&first.session).is_some_and(|noted| noted.over) {
+            return false;
         }
         let text = postcard::to_allocvec(evidence).unwrap_or_default();
         let noted = match inner.record(first) {
@@ -140,6 +151,7 @@ impl Intents {
         if !noted {
             inner.forget(first.session);
         }
+        true
     }
 
     /// It was executed, or refused without that.
@@ -257,20 +269,17 @@ impl Inner {
         }
     }
 
-    /// Makes room: what is over longest is asked for least.
-    fn forget_oldest(&mut self) {
+    /// Makes room: what is over longest is asked for least. Whether there was something.
+    fn forget_oldest(&mut self) -> bool {
         let over = self.sessions.iter().filter(|(_, noted)| noted.over);
-        if let Some(oldest) = over.min_by_key(|(_, noted)| noted.order).map(|(id, _)| *id) {
-            self.forget(oldest);
-        }
+        let oldest = over.min_by_key(|(_, noted)| noted.order).map(|(id, _)| *id);
+        oldest.inspect(|oldest| self.forget(*oldest)).is_some()
     }
 
     /// The record of a request, which takes the place of the one before it in its slot. `None` if there is
     /// no room, or its session is not noted.
     fn record(&mut self, first: &Origin) -> Option<Index> {
-        if self.free_records.is_empty() {
-            self.forget_oldest();
-        }
+        while self.free_records.is_empty() && self.forget_oldest() {}
         let noted = self.sessions.get_mut(&first.session)?;
         let at = match noted.slots.get(&first.slot) {
             Some(last) => last.at,

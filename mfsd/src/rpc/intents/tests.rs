@@ -119,11 +119,11 @@ fn the_next_daemon_answers_what_was_answered_and_begins_what_was_not_begun() {
     let lives = Lives::new();
     let one = lives.next();
     one.begin(session(1), owner(1));
-    one.intend(&origin(1, 0, 1), &Evidence::Silent);
+    one.intend(&origin(1, 0, 1), false, &Evidence::Silent);
     one.finish(&origin(1, 0, 1), &Err(Errno::Exist.into()));
-    one.intend(&origin(1, 1, 1), &Evidence::Silent);
-    one.intend(&origin(1, 2, 1), &Evidence::Harmless);
-    one.intend(&origin(1, 3, 1), &Evidence::Silent);
+    one.intend(&origin(1, 1, 1), false, &Evidence::Silent);
+    one.intend(&origin(1, 2, 1), false, &Evidence::Harmless);
+    one.intend(&origin(1, 3, 1), false, &Evidence::Silent);
     let refused = Refusal::new(ProtocolCode::UnknownOpen, "");
     one.finish(&origin(1, 3, 1), &Err(refused.into()));
     assert_eq!(one.ask(&owner(1), &origin(1, 0, 1)), Fate::Unknown, "the session is not over");
@@ -143,7 +143,7 @@ fn the_next_daemon_answers_what_was_answered_and_begins_what_was_not_begun() {
     }
     assert_eq!(two.ask(&owner(1), &origin(1, 0, 2)), Fate::New, "a newer one of the slot");
     assert_eq!(two.ask(&owner(1), &origin(1, 0, 1)), Fate::Unknown, "given up since");
-    two.intend(&origin(1, 2, 1), &Evidence::Silent);
+    two.intend(&origin(1, 2, 1), true, &Evidence::Silent);
     two.finish(&origin(1, 2, 1), &done());
 
     // The names are those that the requests had first, however often mfsd is killed.
@@ -156,6 +156,18 @@ fn the_next_daemon_answers_what_was_answered_and_begins_what_was_not_begun() {
     assert_eq!(lives.next().ask(&owner(1), &origin(1, 9, 1)), Fate::Unknown);
 }
 
+#[test]
+fn what_a_lapsed_session_has_not_begun_is_left_to_the_next() {
+    let intents = Lives::new().next();
+    intents.begin(session(1), owner(1));
+    assert!(intents.intend(&origin(1, 0, 1), false, &Evidence::Silent));
+    intents.finish(&origin(1, 0, 1), &done());
+    intents.lapse(session(1));
+    assert!(!intents.intend(&origin(1, 1, 1), false, &Evidence::Silent), "it had waited");
+    assert_eq!(intents.ask(&owner(1), &origin(1, 0, 1)), Fate::Answered(done()));
+    assert_eq!(intents.ask(&owner(1), &origin(1, 1, 1)), Fate::New);
+}
+
 /// A write of a mebibyte to the end of a file, of which the kill left so much, after so much of another's.
 fn appended(whose: &[u8], left: usize) -> (Fate, Vec<u8>) {
     let lives = Lives::new();
@@ -165,7 +177,7 @@ fn appended(whose: &[u8], left: usize) -> (Fate, Vec<u8>) {
     let one = lives.next();
     one.begin(session(1), owner(1));
     let evidence = Evidence::appended(file, before.len() as u64, &data);
-    one.intend(&origin(1, 0, 1), &evidence);
+    one.intend(&origin(1, 0, 1), false, &evidence);
     lives.tree.make(FILE, &[&before, whose, &data[..left]].concat());
     let fate = lives.next().ask(&owner(1), &origin(1, 0, 1));
     (fate, lives.tree.contents(FILE).unwrap())
@@ -202,9 +214,9 @@ fn a_session_that_is_not_noted_whole_is_not_known() {
     one.begin(session(1), owner(1));
     one.begin(session(2), owner(2));
     for slot in 0..=RECORDS as u32 {
-        one.intend(&origin(1, slot, 1), &Evidence::Harmless);
+        one.intend(&origin(1, slot, 1), false, &Evidence::Harmless);
     }
-    one.intend(&origin(2, 0, 1), &Evidence::Harmless);
+    one.intend(&origin(2, 0, 1), false, &Evidence::Harmless);
     let two = lives.next();
     assert_eq!(two.ask(&owner(1), &origin(1, 0, 1)), Fate::Unknown, "there was no room for all");
     assert_eq!(two.ask(&owner(2), &origin(2, 0, 1)), Fate::New, "there is again");
@@ -222,7 +234,7 @@ fn who_cannot_note_does_not_say_so() {
     let nowhere = Intents::open(Some(Path::new("/nowhere/intents")), BOOT, &tree);
     assert!(!nowhere.is_kept());
     nowhere.begin(session(1), owner(1));
-    nowhere.intend(&origin(1, 0, 1), &Evidence::Harmless);
+    nowhere.intend(&origin(1, 0, 1), false, &Evidence::Harmless);
     assert_eq!(nowhere.ask(&owner(1), &origin(1, 0, 1)), Fate::Unknown);
 }
 
@@ -291,7 +303,7 @@ proptest! {
                         continue;
                     }
                     let next = origin(1, slot, last + 1);
-                    intents.intend(&next, &Evidence::Silent);
+                    intents.intend(&next, false, &Evidence::Silent);
                     // A process that was killed while it noted did not begin.
                     slots[slot as usize] = (last + 1, false);
                 }

@@ -4,3 +4,4 @@ mod model;
 mod random;
 mod renewal;
 mod stories;
+mod undoing;

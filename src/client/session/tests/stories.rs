@@ -24,18 +24,18 @@ fn make_dir(text: &str) -> MakeDir {
     MakeDir { parent: file("root"), name: name(text), mode: 0o755 }
 }
 
-fn open(number: u64, flags: OpenFlags) -> Open {
+pub(super) fn open(number: u64, flags: OpenFlags) -> Open {
     let open = OpenId::new(number).expect("not 0");
     let file = file(&format!("f{number}"));
     Open { file, open, access: Access::ReadWrite, flags, proof: None }
 }
 
-fn write(number: u64) -> Write {
+pub(super) fn write(number: u64) -> Write {
     let open = OpenId::new(number).expect("not 0");
     Write::new(open, 0, Bytes::from_static(b"x"))
 }
 
-fn lock(number: u64, wait: bool) -> SetLock {
+pub(super) fn lock(number: u64, wait: bool) -> SetLock {
     SetLock {
         open: OpenId::new(number).expect("not 0"),
         owner: LockOwner(9),
@@ -55,7 +55,7 @@ fn connected() -> World {
 }
 
 /// As `connected`, with one file open.
-fn opened(flags: OpenFlags) -> World {
+pub(super) fn opened(flags: OpenFlags) -> World {
     let mut world = connected();
     let id = world.submit(open(1, flags));
     world.run_dry();
@@ -63,7 +63,7 @@ fn opened(flags: OpenFlags) -> World {
     world
 }
 
-fn answer(world: &World, id: RequestId) -> Result<(), Errno> {
+pub(super) fn answer(world: &World, id: RequestId) -> Result<(), Errno> {
     world.answers[&id].clone().map(drop)
 }
 
@@ -396,6 +396,22 @@ fn a_reboot_of_the_server_is_told_once_to_whoever_had_not_synced() {
         .to_vec();
     let answers: Vec<_> = ids.iter().map(|id| answer(&world, *id)).collect();
     assert_eq!(answers, [Err(Errno::Io), Ok(()), Ok(())]);
+}
+
+#[test]
+fn a_reboot_is_told_to_who_syncs_what_another_open_has_written() {
+    let mut world = opened(OpenFlags::empty());
+    let other = OpenId::new(2).unwrap();
+    world.submit(Open { open: other, ..open(1, OpenFlags::empty()) });
+    world.run_dry();
+    world.submit(write(1));
+    world.run_dry();
+    world.submit(Release { open: OpenId::FIRST });
+    world.server.verifier += 1;
+    world.restart();
+    let id = world.submit(Sync { open: other, data_only: false });
+    world.run_dry();
+    assert_eq!(answer(&world, id), Err(Errno::Io));
 }
 
 #[test]

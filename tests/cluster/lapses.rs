@@ -1,0 +1,91 @@
+//! Locks and open files between one session and the next: nobody goes on as if he held what another has had.
+
+use std::time::Duration;
+
+use mfs_tests::{Setup, eventually};
+
+const LIMIT: Duration = Duration::from_secs(90);
+
+#[test]
+fn after_a_restart_the_holder_of_a_lock_comes_before_who_waits() {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    // Its lock is the last of what it establishes again.
+    let holder = "import fcntl, os, sys
+others = [os.open('/mfs/n1/data/%d' % n, os.O_CREAT | os.O_RDWR) for n in range(200)]
+fd = os.open('/mfs/n1/data/f', os.O_CREAT | os.O_RDWR)
+fcntl.flock(fd, fcntl.LOCK_EX)
+print('begun', flush=True); sys.stdin.readline()
+os.write(fd, b'holder\\n'); os.fsync(fd)";
+    let mut waiter = None;
+    n2.run_paused(holder, &[], || {
+        let line = "flock /mfs/n1/data/f sh -c 'echo waiter >>/mfs/n1/data/f'";
+        waiter = Some(n3.command("sh").args(["-c", line]).spawn().expect("mfs lab exec starts"));
+        for _ in 0..2 {
+            eventually("one waits", LIMIT, || n1.run("mfs locks").contains("wait"));
+            n1.kill_daemon();
+            n1.start();
+        }
+    });
+    assert!(waiter.expect("it was begun").wait().expect("it is a child").success());
+    assert_eq!(n1.run("cat /data/f"), "holder\nwaiter");
+}
+
+#[test]
+fn after_a_long_cut_only_the_locks_on_what_has_changed_are_lost() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("cd /data && echo 0 >same && echo 0 >changed && : >log");
+    let program = "import fcntl, os, sys, threading, time
+os.chdir('/mfs/n1/data')
+files = [os.open(name, os.O_RDWR | os.O_CREAT) for name in ['same', 'changed', '../var/tmp/removed']]
+for fd in files[:2]: fcntl.flock(fd, fcntl.LOCK_EX)
+os.unlink('../var/tmp/removed'); os.write(files[2], b'0'); os.fsync(files[2])
+log, count = os.open('log', os.O_WRONLY | os.O_APPEND), [0]
+def append():
+    while not os.path.exists('/tmp/stop'): count[0] += os.write(log, b'x')
+    count.append('ended')
+appender = threading.Thread(target=append); appender.start()
+print('begun', flush=True); sys.stdin.readline()
+appender.join()
+for fd in files:
+    try: os.pwrite(fd, b'1', 0); os.fsync(fd); print('written')
+    except OSError as error: print(error.errno)
+print(count == [os.stat('log').st_size, 'ended'])";
+    let said = n2.run_paused(program, &[], || {
+        n2.partition();
+        eventually("the session is over", LIMIT, || {
+            n1.try_run("flock -n /data/changed sh -c 'echo 7 >/data/changed'").status.success()
+        });
+        n2.heal();
+        n2.run("touch /tmp/stop");
+    });
+    assert_eq!(said, "written\n5\nwritten\nTrue");
+    assert_eq!(n1.run("cat /data/same /data/changed"), "1\n7");
+}
+
+/// What is kept back for a node that stands still is no reason to keep back more.
+#[test]
+fn a_silent_node_keeps_no_writes_from_another() {
+    let cluster = Setup::nodes(3).mounted("dfsa=1,hard").up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    let program = "import os, sys, threading, time
+away = [os.open('/mfs/n3/data/%d' % n, os.O_CREAT | os.O_WRONLY) for n in range(16)]
+well = [os.open('/mfs/n1/data/%d' % n, os.O_CREAT | os.O_WRONLY) for n in range(4)]
+def write(files):
+    while not os.path.exists('/tmp/stop'):
+        for fd in files: os.write(fd, b'.')
+        time.sleep(0.05)
+threads = [threading.Thread(target=write, args=[files]) for files in [away, well]]
+for thread in threads: thread.start()
+print('begun', flush=True); sys.stdin.readline()
+for thread in threads: thread.join()";
+    n2.run_paused(program, &[], || {
+        n3.stop();
+        let least = || n1.run("stat -c %s /data/[0-3] | sort -n | sed -n 1p").parse::<u64>().ok();
+        let wanted = least().map(|before| before + 40);
+        eventually("all of them grow", LIMIT, || least() > wanted);
+        n3.start();
+        n2.run("touch /tmp/stop");
+    });
+}
