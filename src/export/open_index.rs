@@ -3,7 +3,7 @@
 //! Lock order: `OpenIndex::by_file` is a leaf.
 
 use std::collections::HashMap;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Weak};
 
 use crate::sync::Mutex;
@@ -39,12 +39,11 @@ impl OpenIndex {
     /// All descriptors of a file, each once.
     pub(super) fn all(&self, file: &FileId) -> Vec<Arc<OwnedFd>> {
         let by_file = self.by_file.lock();
-        let mut all: Vec<Arc<OwnedFd>> = Vec::new();
-        for open in by_file.get(file).into_iter().flatten().filter_map(Weak::upgrade) {
-            if !all.iter().any(|known| Arc::ptr_eq(known, &open)) {
-                all.push(open);
-            }
-        }
+        let opens = by_file.get(file).into_iter().flatten();
+        let mut all: Vec<_> = opens.filter_map(Weak::upgrade).collect();
+        drop(by_file);
+        all.sort_unstable_by_key(|open| open.as_raw_fd());
+        all.dedup_by_key(|open| open.as_raw_fd());
         all
     }
 
