@@ -6,13 +6,13 @@ use mfs_tests::{Node, Setup};
 /// often either did not find what it had left.
 const STORER: &str = "import mmap, os, struct, sys, time
 fd, own, end = os.open(sys.argv[1], os.O_RDWR), int(sys.argv[2]), time.time() + 2
+numbers = memoryview(mmap.mmap(fd, 6000)).cast('Q')
+n = lost = numbers[own]
 child = os.fork()
-n = lost = 0
 if not child:
     while time.time() < end:
         n += 1; bytes = struct.pack('Q', n); exec(sys.argv[3])
     os._exit(min(lost, 100))
-numbers = memoryview(mmap.mmap(fd, 6000)).cast('Q')
 while time.time() < end:
     lost += numbers[own] != n; n += 1; numbers[own] = n
 print(lost, os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";

@@ -119,6 +119,7 @@ fn fsync_tells_what_a_close_has_said_to_nobody(place: &Place<'_>) {
         "python3 -c 'import os; fd = os.open(\"full/f\", os.O_WRONLY); os.dup2(fd, 1)
 os.write(1, b\"text\"); os.dup2(2, 1); os.fsync(fd)'",
         "bash -c 'echo text >full/f && sync full/f'",
+        "bash -c 'exec 3>full/f && echo text >&3 && sync full/f'",
     ];
     for way in ways {
         let ran = place.try_run(way);

@@ -74,8 +74,8 @@ assert is_free()"
 fn a_signal_interrupts_one_thread(place: &Place<'_>) {
     let said = place.python(&format!(
         "{TOOLS}
-signal.signal(signal.SIGUSR1, lambda *_: None)
-signal.siginterrupt(signal.SIGUSR1, False)
+RESTART, NODEFER, nothing = 0x10000000, 0x40000000, ctypes.cast(libc.getpid, ctypes.c_void_p).value
+assert libc.sigaction(signal.SIGUSR1, struct.pack('P128xiP', nothing, RESTART | NODEFER, 0), None) == 0
 release, fd, told = holder(), os.open('f', os.O_RDWR), []
 def wait(byte): told.append(lock(fd, fcntl.F_SETLKW, byte, 1))
 def disturb():
@@ -93,6 +93,7 @@ fn an_append_only_file_is_locked(place: &Place<'_>) {
     place.run_at_home("touch f && chattr +a f");
     let ran =
         place.try_run("python3 -c 'import fcntl; fcntl.lockf(open(\"f\", \"a\"), fcntl.LOCK_EX)'");
-    place.run_at_home("chattr -a f");
+    // It opens with O_NONBLOCK, and the mount may have a lease.
+    place.run_at_home("for _ in $(seq 100); do chattr -a f && exit; sleep 0.1; done; false");
     assert!(ran.status.success(), "{}", ran.stderr);
 }

@@ -1,7 +1,7 @@
 //! `Conflicts`: who is yet to be told of a conflict copy, or of bytes that could not be written.
 //!
 //! close(2) says it, but often nobody listens: a shell does not, and the kernel drops the answer when a process ends or calls
-//! dup2(2). So it is owed until an fsync(2) has told it, of that open or, when that is gone, of any: success there means that all
+//! dup2(2). So it is owed until an fsync(2) has told it, of that open, and the first of any: success there means that all
 //! is on the disk.
 //!
 //! Lock order: `Conflicts::untold` is a leaf.
@@ -50,7 +50,10 @@ impl Conflicts {
     /// For fsync(2): what became of the latest bytes that are not in the file, once.
     pub(super) fn tell(&self, fh: Fh, file: Key) -> Result<(), Errno> {
         let mut untold = self.untold.lock();
-        let owed = untold.opens.remove(&fh).or_else(|| untold.files.get(&file).copied());
+        let own = untold.opens.remove(&fh);
+        let of_others = untold.opens.values().filter(|owed| owed.file == file && !owed.is_settled);
+        let owed =
+            own.or_else(|| untold.files.get(&file).into_iter().chain(of_others).next().copied());
         let Some(owed) = owed else { return Ok(()) };
         untold.settle(file);
         Err(owed.errno)

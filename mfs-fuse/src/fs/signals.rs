@@ -56,7 +56,9 @@ impl Signals {
     /// (kernel/signal.c, `complete_signal`); but SIGCHLD goes to the thread that has made the child.
     fn acting(&self, leader: Option<Self>) -> u64 {
         let leader = leader.filter(|leader| !leader.is_over);
-        let left = leader.map_or(u64::MAX, |leader| leader.blocked | bit(libc::SIGCHLD));
+        // It may have taken one since, which it blocks while it handles that.
+        let left = |leader: Self| (leader.blocked | bit(libc::SIGCHLD)) & leader.shared;
+        let left = leader.map_or(u64::MAX, left);
         (self.own | self.shared & left) & !self.blocked & !self.ignored
     }
 }
@@ -84,6 +86,7 @@ mod tests {
         let any = Signals { shared: ONE, ..Signals::default() };
         assert_eq!(any.acting(Some(any)), 0);
         assert_eq!(any.acting(Some(Signals { blocked: ONE, ..any })), ONE);
+        assert_eq!(any.acting(Some(Signals { blocked: ONE, shared: 0, ..any })), 0, "it has it");
         assert_eq!(any.acting(Some(Signals { is_over: true, ..any })), ONE);
     }
 }

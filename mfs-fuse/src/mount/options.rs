@@ -125,7 +125,7 @@ pub(super) const OPTIONS: &[OptionWord] = &[
         "a failure does not disturb the boot (not needed: mfs neither fails nor delays one)",
         Apply::Ignore,
     ),
-    word("_netdev", "mount after the network is up (not needed)", Apply::Ignore),
+    word("_netdev", "mount after the network is up, unmount before it is down", Apply::Ignore),
     word("nouser", "only root may mount (default)", Apply::Ignore),
 ];
 

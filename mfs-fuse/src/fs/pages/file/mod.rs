@@ -242,7 +242,7 @@ impl FilePages {
 
     /// Takes note of a version that nobody but this client has made since it holds the lease to store.
     pub(super) fn knows(&mut self, version: Option<DataVersion>) {
-        let stores = self.version.is_some() || self.held.contains(Leases::DATA_WRITE);
+        let stores = self.may_be_stored_into();
         let known = |known: DataVersion| version.is_some_and(|new| new.ctime < known.ctime);
         if stores && version.is_some() && !self.version.is_some_and(known) {
             self.version = version;
@@ -334,7 +334,7 @@ impl FilePages {
 
     /// Whether programs may be storing into pages that are written back whole.
     pub(super) fn may_be_stored_into(&self) -> bool {
-        self.held.contains(Leases::DATA_WRITE)
+        self.version.is_some() || self.held.contains(Leases::DATA_WRITE)
     }
 
     /// A write is done.
