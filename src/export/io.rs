@@ -129,9 +129,9 @@ impl OpenFile {
     fn write(&self, offset: u64, data: &[u8], way: Way) -> Result<Written, Errno> {
         let fd = self.descriptor()?;
         let data = &data[..data.len().min(Export::MAX_IO as usize)];
-        let (opened, is_direct) = (self.flags(), self.flags().contains(OpenFlags::DIRECT));
+        let is_direct = self.flags().contains(OpenFlags::DIRECT);
         // The kernel writes pages back through any open that the file has, and says where they belong.
-        let is_apart = way == Way::Pages && (is_direct || opened.contains(OpenFlags::APPEND));
+        let is_apart = way == Way::Pages && (is_direct || self.appends());
         let plain = is_apart.then(|| reopen(fd, OFlags::WRONLY | OFlags::CLOEXEC)).transpose()?;
         let mut buffer = Vec::new();
         let data = if is_direct { aligned(&mut buffer, data) } else { data };

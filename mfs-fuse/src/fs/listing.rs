@@ -45,9 +45,8 @@ pub struct Page {
 impl MountedFs {
     /// Begins a page at this offset: with what every directory has.
     pub(super) fn begin_page(&self, ino: InodeNo, offset: u64) -> (Page, Option<u64>) {
-        let parent = || self.inodes.shown_parent(ino).unwrap_or(root::PARENT);
-        let page =
-            Page { entries: if offset < 2 { dots(ino, parent(), offset) } else { Vec::new() } };
+        let parent = self.inodes.shown_parent(ino).unwrap_or(root::PARENT);
+        let page = Page { entries: dots(ino, parent, offset) };
         let from = cookie_of(offset + page.entries.len() as u64);
         (page, from)
     }

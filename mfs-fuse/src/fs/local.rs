@@ -97,7 +97,7 @@ impl LocalOpen {
 
     /// Whether what is written is to come to the mount: root and the members of its group may leave the set-id bits of a file, and
     /// the kernel would take them away whoever writes (`export::as_backer`). Nor does it notice that O_DIRECT is cleared, as by
-    /// dd(1) for its last block; databases, which also read, never do that.
+    /// dd(1) for its last block. Who also reads, as a database, keeps passthrough.
     pub fn is_written_here(&self) -> bool {
         let has_bits = |fd| {
             let mode = rustix::fs::fstat(fd).map(|stat| Mode::from_raw_mode(stat.st_mode));

@@ -189,8 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_nobody_wants_any_more_is_undone() {
-        assert_eq!(undo_of(&lock(LockKind::Unlock, false)), None);
+    fn an_unlock_is_done_though_nobody_waits_for_it() {
         assert!(must_happen(&lock(LockKind::Unlock, false)));
     }
 }

@@ -220,8 +220,8 @@ impl MountedFs {
         // Another of the same user may have other groups or capabilities.
         let keeps_owner = set.uid.is_none() && set.gid.is_none();
         let is_his = |file: &Arc<Unmade>| {
-            file.maker
-                == Asker { tid: if keeps_owner { file.maker.tid } else { asker.tid }, ..asker }
+            (file.maker.uid, file.maker.gid) == (asker.uid, asker.gid)
+                && (keeps_owner || file.maker.tid == asker.tid)
         };
         let unmade = self.unmade.of_file(ino).filter(is_his)?;
         let mut state = unmade.state.lock();

@@ -258,10 +258,10 @@ impl<T: Tree> Job<T> {
             matches!(self.operation, Operation::GetAttr(GetAttr { open: Some(_), .. }));
         let fills = match effects.looks {
             Some((_, keeping)) => keeping == Keeping::Pages,
+            // The mounts of before have locks to take again.
+            None if locking::comes_after_reclaims(&self.operation) => false,
             // What programs were answered by the mounts of before may not be done yet; none needs to look for that. But
             // the attributes of an open file are part of a fill, which its mount waits for before it has settled.
-            // They have locks to take again.
-            None if locking::comes_after_reclaims(&self.operation) => false,
             None if is_look && dispatch.tree.may_be_told_later() => is_of_open,
             // What was kept back changes sizes and times, too.
             None if effects.attributes.is_some() && !dispatch.coherence.writers.is_empty() => true,

@@ -24,13 +24,13 @@ fn make_dir(text: &str) -> MakeDir {
     MakeDir { parent: file("root"), name: name(text), mode: 0o755 }
 }
 
-pub(super) fn open(number: u64, flags: OpenFlags) -> Open {
+fn open(number: u64, flags: OpenFlags) -> Open {
     let open = OpenId::new(number).expect("not 0");
     let file = file(&format!("f{number}"));
     Open { file, open, access: Access::ReadWrite, flags, proof: None }
 }
 
-pub(super) fn write(number: u64) -> Write {
+fn write(number: u64) -> Write {
     let open = OpenId::new(number).expect("not 0");
     Write::new(open, 0, Bytes::from_static(b"x"))
 }
