@@ -13,6 +13,7 @@ cases! {
         a_working_directory_moves_with_its_ancestor,
         a_removed_working_directory_takes_no_files,
         a_removed_working_directory_is_empty,
+        an_open_directory_that_was_removed_shows_its_changes,
         an_open_directory_is_synced_whatever_has_become_of_it,
         a_directory_is_not_empty_once_the_other_filled_it,
         a_directory_is_empty_once_the_other_cleared_it,
@@ -107,6 +108,18 @@ fn a_removed_working_directory_is_empty(two: &Two<'_>) {
     // Who goes there by the name finds what has the name now.
     two.maker().mkdir("d").unwrap();
     two.b.sees(Ok(vec![]), |b| b.list("d"));
+}
+
+fn an_open_directory_that_was_removed_shows_its_changes(two: &Two<'_>) {
+    two.maker().mkdir("d").unwrap();
+    two.maker().chmod("d", 0o755).unwrap();
+    two.b.list("d").unwrap();
+    let fd = two.b.open("d", O_RDONLY).unwrap();
+    two.b.chdir("d").unwrap();
+    two.a.rmdir("d").unwrap();
+    two.b.sees(Ok(0), |b| b.fstat(fd).map(|stat| stat.links));
+    two.b.chmod(".", 0o700).unwrap();
+    assert_eq!(two.b.fstat(fd).unwrap().permissions(), 0o700);
 }
 
 fn a_directory_is_not_empty_once_the_other_filled_it(two: &Two<'_>) {

@@ -85,11 +85,7 @@ impl MountedFs {
                 // found there now is another one, or none.
                 Err(Errno::BadF)
                     if open.is_some() && !handle.is_some_and(|h| self.handles.holds(ino, &h)) => {}
-                // A directory that was listed without being opened at its home, and is gone by now.
-                Err(Errno::Stale) if let Some(attr) = self.handles.listed(ino) => {
-                    return Ok(Attr { ino, nlink: 0, ..attr });
-                }
-                Err(Errno::Stale) if let Some(attr) = self.inodes.removed(ino) => return Ok(attr),
+                Err(Errno::Stale) if let Some(attr) = self.last_seen(ino) => return Ok(attr),
                 // The home is back, and has not all of the file yet.
                 Ok(_) if self.backlog.has((node, home)) => {
                     self.settle_closed(request.asker, (node, home)).await?;
@@ -161,13 +157,15 @@ impl MountedFs {
             }
         }
         own.end_attr(since_boot(), &answer);
-        let instead = |attr| Ok(self.change_removed(ino, attr, &change.set));
+        let instead = |attr| Ok(Self::change_removed(attr, &change.set));
         let attr = self.or_removed(request, ino, answer.result, instead)?;
         if change.set.size == Some(0) {
             self.conflicts.settle(key);
         }
         if place.is_root {
             self.nodes.saw_root(place.node, attr.clone());
+        } else {
+            self.inodes.saw(ino, &attr);
         }
         Ok(self.believed_anyhow(request, key, Attr { ino, ..attr }).await)
     }

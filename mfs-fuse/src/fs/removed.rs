@@ -31,25 +31,29 @@ impl MountedFs {
         }
     }
 
-    /// Changes what is known of a removed directory; the kernel has checked that the caller may.
-    pub(super) fn change_removed(&self, ino: InodeNo, attr: Attr, set: &SetAttr) -> Attr {
+    /// The attributes of what is gone at its home: those from when it was opened here alone, unless as new ones are known.
+    pub(super) fn last_seen(&self, ino: InodeNo) -> Option<Attr> {
+        let opened = self.handles.listed(ino).map(|attr| Attr { ino, nlink: 0, ..attr });
+        opened.into_iter().chain(self.inodes.removed(ino)).max_by_key(|attr| attr.ctime)
+    }
+
+    /// What is known of a removed directory after a change; the kernel has checked that the caller may.
+    pub(super) fn change_removed(attr: Attr, set: &SetAttr) -> Attr {
         let now = Self::now();
         let time = |set: Option<SetTime>, before: Timestamp| match set {
             None => before,
             Some(SetTime::Now) => now,
             Some(SetTime::To(time)) => time,
         };
-        let attr = Attr {
+        Attr {
             mode: set.mode.unwrap_or(attr.mode),
             uid: set.uid.unwrap_or(attr.uid),
             gid: set.gid.unwrap_or(attr.gid),
             atime: time(set.atime, attr.atime),
             mtime: time(set.mtime, attr.mtime),
-            ctime: now,
+            ctime: now.max(attr.ctime),
             ..attr
-        };
-        self.inodes.saw(ino, &attr);
-        attr
+        }
     }
 
     /// Opens a removed directory, to be listed: that says ENOENT, as on one machine.
