@@ -15,6 +15,8 @@ from stage import MOUNT_AGAIN
 
 # Empty files that a group finds in its directory. The home makes them beside /mfs, which is faster.
 FILES_BEFORE = {"huge": 400_000, "listed": 80_000, "busy": 1000}
+# File systems that it finds mounted there.
+MOUNTS_BEFORE = {"mounts": 1000}
 
 
 def each(command):
@@ -322,9 +324,15 @@ def rivals(directory, _inputs):
         yield "make a directory that the other removes", growth.each(lambda _: (os.mkdir("d"), os.rmdir(f"{there}/d")), range(50))
 
 
+def mounts(directory, _inputs):
+    """A file system for each user, as /home has with ZFS."""
+    cool(directory)
+    yield "ls -l of 1,000 mount points, client cold", timed(["ls", "-l", directory])
+
+
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools}
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

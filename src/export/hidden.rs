@@ -56,7 +56,7 @@ pub(super) enum Reached {
 }
 
 /// Identity and time of the last change.
-type Stamp = (InodeKey, i64, u32);
+pub(super) type Stamp = (InodeKey, i64, u32);
 
 // === impl Hidden ===
 
@@ -263,7 +263,7 @@ pub fn inode_key(stat: &Statx) -> InodeKey {
     ((stat.stx_dev_major, stat.stx_dev_minor), stat.stx_ino)
 }
 
-fn stamp_of(stat: &Statx) -> Stamp {
+pub(super) fn stamp_of(stat: &Statx) -> Stamp {
     (inode_key(stat), stat.stx_ctime.tv_sec, stat.stx_ctime.tv_nsec)
 }
 

@@ -9,7 +9,7 @@
 //!
 //! Lock order: none of the locks here is held while another is taken, but for
 //!   `Opened::position`
-//!     `Awaited::kept` | `Hidden::known` | `Mounts::known` | `Pinned::table` | `OpenIndex::by_file` | `Tenant::owners` | `Programs::uses`
+//!     `Awaited::kept` | `Hidden::known` | `Mounts::known` | `MountTable::kept` | `Pinned::table` | `OpenIndex::by_file` | `Tenant::owners` | `Programs::uses`
 //!   `Tenant::owners`
 //!     `Description::taken`
 
@@ -46,6 +46,7 @@ mod kernel_lease;
 mod local_use;
 mod lock;
 mod mac;
+mod mount_table;
 mod mountinfo;
 mod mounts;
 mod namespace;

@@ -4,10 +4,13 @@
 //! server.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use aws_lc_rs::digest;
+
+const LIST: &str = "/proc/thread-self/mountinfo";
 
 /// One line of `/proc/self/mountinfo` (proc(5)), as far as it matters here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,12 +128,15 @@ fn is_mfs(fs_type: &str) -> bool {
 /// # Errors
 /// Those of reading /proc.
 pub(super) fn read() -> std::io::Result<Vec<MountLine>> {
-    Ok(parse(&std::fs::read("/proc/thread-self/mountinfo")?))
+    Ok(parse(&std::fs::read(LIST)?))
 }
 
-/// The mount that is seen at `place`: the topmost one there.
-pub(super) fn at<'a>(lines: &'a [MountLine], place: &Path) -> Option<&'a MountLine> {
-    lines.iter().rev().find(|line| line.place == place)
+/// The list, to be polled: each descriptor says POLLPRI once after mounts were changed (proc_pid_mounts(5)).
+///
+/// # Errors
+/// Those of opening /proc.
+pub(super) fn open() -> std::io::Result<File> {
+    File::open(LIST)
 }
 
 fn parse(text: &[u8]) -> Vec<MountLine> {
@@ -177,7 +183,7 @@ mod tests {
         nonsense\n";
 
     fn find(place: &str) -> MountLine {
-        at(&parse(TEXT), Path::new(place)).unwrap().clone()
+        parse(TEXT).into_iter().find(|line| line.place.as_os_str() == place).unwrap()
     }
 
     #[test]
@@ -203,8 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topmost_mount_is_seen_and_every_place_has_its_own_key() {
-        assert_eq!(find("/mnt/twice").id, 45);
+    fn every_place_has_its_own_key() {
         let keys: std::collections::HashSet<_> =
             parse(TEXT).iter().map(|line| line.key().0).collect();
         assert_eq!(keys.len(), 8);

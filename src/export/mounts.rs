@@ -1,7 +1,7 @@
 //! The mounts that a tree spans: found when a lookup crosses into one, or by their key after a
 //! restart.
 //!
-//! Not here: what is mounted (`mountinfo`). A mount that is not the export's own is held only while it
+//! Not here: what is mounted (`mount_table`). A mount that is not the export's own is held only while it
 //! is in use, since a descriptor in it makes `umount(8)` fail.
 //!
 //! Lock order: `Mounts::known` is a leaf.
@@ -22,6 +22,8 @@ use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Statx, StatxFlags};
 use super::abilities::Abilities;
 use super::fd_budget::{FdBudget, FdSlot};
 use super::fstab;
+use super::hidden::stamp_of;
+use super::mount_table::{Above, MountTable};
 use super::mountinfo::{self, MountLine, PlaceKey};
 use super::noatime::NoAtime;
 use super::sys::{self, HandleUse};
@@ -73,7 +75,16 @@ pub(super) struct Mounts {
     abilities: Abilities,
     budget: FdBudget,
     began: Instant,
-    known: Mutex<HashMap<MountKey, Arc<Mount>>>,
+    table: MountTable,
+    known: Mutex<Known>,
+}
+
+/// The mounts below the root that are in use.
+#[derive(Debug, Default)]
+struct Known {
+    by_key: HashMap<MountKey, Arc<Mount>>,
+    /// The latest key of each: a mount gets another when a directory above it is renamed.
+    keys: HashMap<u64, MountKey>,
 }
 
 /// Where a lookup came out that crossed a mount.
@@ -165,8 +176,8 @@ impl Mounts {
         // In a chroot that is not itself a mount, the kernel does not list what holds it.
         let key = lines.iter().find(|line| line.id == id).map_or(PlaceKey(0), MountLine::key);
         let root = Arc::new(Mount::new(root, id, key, true, abilities, None)?);
-        let known = Mutex::new(HashMap::new());
-        Ok(Self { root, place, abilities, budget, began: crate::clock::now(), known })
+        let (table, known) = (MountTable::new()?, Mutex::default());
+        Ok(Self { root, place, abilities, budget, began: crate::clock::now(), table, known })
     }
 
     /// The mount of the export's root.
@@ -180,19 +191,35 @@ impl Mounts {
     }
 
     /// Where `name` in the directory `parent` leads, on which the kernel says that something is
-    /// mounted. Decided from the kernel's list, before anything mounted is touched.
+    /// mounted; `seen` are the directory's attributes. Decided from the kernel's list, before anything mounted is touched.
     ///
     /// # Errors
     /// ENOENT if nothing is mounted there any more; EXDEV if another machine or process serves it, unless one `may_wait`.
     pub(super) fn cross(
         &self,
         parent: BorrowedFd<'_>,
+        seen: &Statx,
         name: &FileName,
         may_wait: bool,
     ) -> Result<Crossing, Errno> {
-        let place = path_of(parent)?.join(name.as_os());
-        let lines = mountinfo::read()?;
-        let line = mountinfo::at(&lines, &place).ok_or(Errno::NoEnt)?;
+        let above = Above { path: path_of(parent)?, mount: seen.stx_mnt_id, stamp: stamp_of(seen) };
+        let enter = |line: Option<MountLine>| {
+            self.enter(parent, name, &line.ok_or(Errno::NoEnt)?, may_wait)
+        };
+        match enter(self.table.kept_at(&above, name.as_os())) {
+            Err(Errno::NoEnt) => enter(self.table.read_at(above, name.as_os())?),
+            crossed => crossed,
+        }
+    }
+
+    /// ENOENT if what is mounted there is not what the line says.
+    fn enter(
+        &self,
+        parent: BorrowedFd<'_>,
+        name: &FileName,
+        line: &MountLine,
+        may_wait: bool,
+    ) -> Result<Crossing, Errno> {
         if !line.may_be_entered() {
             return Ok(Crossing::Barred(line.key()));
         }
@@ -201,7 +228,7 @@ impl Mounts {
         }
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(parent, name.as_os(), flags, Mode::empty())?;
-        if stat(fd.as_fd())?.stx_mnt_id != line.id {
+        if mount_id_of(fd.as_fd())? != line.id {
             return Err(Errno::NoEnt); // mounts changed meanwhile: as if the lookup came in between
         }
         let mount = self.take_in(fd.as_fd(), line)?;
@@ -216,21 +243,34 @@ impl Mounts {
         if key == self.root.key {
             return Ok(Arc::clone(&self.root));
         }
-        if let Some(mount) = self.known.lock().get(&key) {
+        if let Some(mount) = self.known.lock().by_key.get(&key) {
             mount.used.store(self.now(), Ordering::Relaxed);
             return Ok(Arc::clone(mount));
         }
-        let lines = mountinfo::read()?;
-        let line = lines
-            .iter()
-            .find(|line| line.key() == key.place)
+        // A path that is old may lead through any other mount, which must not be asked.
+        let kept = self.table.kept_by(key.place).filter(|_| self.abilities.openat2);
+        match self.find_at(key, kept, ResolveFlags::CACHED) {
+            Err(Errno::Stale) => {
+                self.find_at(key, self.table.read_by(key.place)?, ResolveFlags::empty())
+            }
+            found => found,
+        }
+    }
+
+    fn find_at(
+        &self,
+        key: MountKey,
+        line: Option<MountLine>,
+        resolve: ResolveFlags,
+    ) -> Result<Arc<Mount>, Errno> {
+        let line = line
             .filter(|line| line.may_be_entered() && line.place.starts_with(&self.place))
             .ok_or(Errno::Stale)?;
-        let fd = self.open_place(&line.place).map_err(|_| Errno::Stale)?;
-        if stat(fd.as_fd())?.stx_mnt_id != line.id {
+        let fd = self.open_place(&line.place, resolve).map_err(|_| Errno::Stale)?;
+        if mount_id_of(fd.as_fd())? != line.id {
             return Err(Errno::Stale);
         }
-        let mount = self.take_in(fd.as_fd(), line)?;
+        let mount = self.take_in(fd.as_fd(), &line)?;
         if mount.key == key { Ok(mount) } else { Err(Errno::Stale) }
     }
 
@@ -239,7 +279,7 @@ impl Mounts {
         if key == self.root.key {
             return Some(Arc::clone(&self.root));
         }
-        let mount = self.known.lock().get(&key).cloned()?;
+        let mount = self.known.lock().by_key.get(&key).cloned()?;
         mount.used.store(self.now(), Ordering::Relaxed);
         Some(mount)
     }
@@ -248,7 +288,7 @@ impl Mounts {
     /// files can be opened by handles it is held, and the number is no other's.
     pub(super) fn at_hand_by_id(&self, id: u64) -> Option<Arc<Mount>> {
         let known = self.known.lock();
-        let mount = known.values().find(|mount| mount.id == id)?;
+        let mount = known.by_id(id)?;
         if mount.handles.is_none() || !mount.at_once {
             return None;
         }
@@ -258,22 +298,24 @@ impl Mounts {
 
     /// Something may have been mounted anew with other options.
     pub(super) fn look_at_options(&self) {
-        let known: Vec<_> = self.known.lock().values().cloned().collect();
+        let known: Vec<_> = self.known.lock().by_key.values().cloned().collect();
         known.iter().chain([&self.root]).for_each(|mount| mount.look_at_options());
     }
 
     /// Lets go of the mounts that nothing used for so long.
     pub(super) fn release_idle(&self, idle: Duration) {
         let now = self.now();
-        self.known.lock().retain(|_, mount| {
+        let Known { by_key, keys } = &mut *self.known.lock();
+        by_key.retain(|_, mount| {
             Arc::strong_count(mount) > 1
                 || mount.used.load(Ordering::Relaxed) + idle.as_secs() > now
         });
+        keys.retain(|_, key| by_key.contains_key(key));
     }
 
     fn take_in(&self, fd: BorrowedFd<'_>, line: &MountLine) -> Result<Arc<Mount>, Errno> {
         let place = line.key();
-        let known = self.known.lock().values().find(|mount| mount.id == line.id).cloned();
+        let known = self.known.lock().by_id(line.id).cloned();
         if let Some(mount) = known.filter(|mount| mount.key.place == place) {
             mount.used.store(self.now(), Ordering::Relaxed);
             return Ok(mount);
@@ -282,14 +324,16 @@ impl Mounts {
         let stays = fstab::holds(&line.place);
         let mount = Arc::new(Mount::new(fd, line.id, place, stays, self.abilities, slot)?);
         mount.used.store(self.now(), Ordering::Relaxed);
-        self.known.lock().insert(mount.key, Arc::clone(&mount));
+        let mut known = self.known.lock();
+        known.keys.insert(line.id, mount.key);
+        known.by_key.insert(mount.key, Arc::clone(&mount));
         Ok(mount)
     }
 
-    fn open_place(&self, place: &Path) -> Result<OwnedFd, Errno> {
+    fn open_place(&self, place: &Path, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = if self.abilities.openat2 {
-            let resolve = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
+            let resolve = resolve | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
             rustix::fs::openat2(rustix::fs::CWD, place, flags, Mode::empty(), resolve)?
         } else {
             rustix::fs::open(place, flags, Mode::empty())?
@@ -299,6 +343,21 @@ impl Mounts {
 
     fn now(&self) -> u64 {
         crate::clock::now().duration_since(self.began).as_secs()
+    }
+}
+
+/// The kernel's id of the mount that a descriptor lies in, which is not waited for. The id comes unasked; who asks for
+/// anything is refused by a FUSE file system of another user (fs/fuse/dir.c, `fuse_getattr`).
+fn mount_id_of(fd: BorrowedFd<'_>) -> Result<u64, Errno> {
+    let flags = AtFlags::EMPTY_PATH | AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC;
+    Ok(rustix::fs::statx(fd, "", flags, StatxFlags::empty())?.stx_mnt_id)
+}
+
+// === impl Known ===
+
+impl Known {
+    fn by_id(&self, id: u64) -> Option<&Arc<Mount>> {
+        self.by_key.get(self.keys.get(&id)?).filter(|mount| mount.id == id)
     }
 }
 

@@ -315,7 +315,7 @@ impl Tree {
     }
 
     fn cross(&self, parent: &Found, name: &FileName, may_wait: bool) -> Result<Node, Errno> {
-        match self.mounts.cross(parent.as_fd(), name, may_wait)? {
+        match self.mounts.cross(parent.as_fd(), &parent.stat, name, may_wait)? {
             Crossing::Barred(place) => Ok(Node::Barred(place)),
             Crossing::Into(fd, mount) => Ok(Node::File(self.admit(fd, &mount, Reached::Mount)?)),
         }

@@ -235,3 +235,77 @@ fn a_mount_that_does_not_answer_is_listed_at_once() {
     };
     std::thread::spawn(test).join().expect("the test passes");
 }
+
+/// Bytes that the calling thread has read so far (proc_pid_io(5)).
+fn bytes_read() -> usize {
+    let figures = std::fs::read_to_string("/proc/thread-self/io").expect("the kernel counts");
+    let bytes = figures.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok());
+    bytes.expect("the line rchar")
+}
+
+#[test]
+fn the_list_of_mounts_is_not_read_for_each_of_them() {
+    const MOUNTS: usize = 200;
+    needs_root();
+    let test = || {
+        sys::own_mounts();
+        let lab = Lab::new();
+        let places: Vec<_> = (0..MOUNTS).map(|number| format!("{}/{number}", number % 2)).collect();
+        places.iter().for_each(|at| mount_new("tmpfs", &lab.path(at)));
+        let length = |path| std::fs::read(path).map_or(0, |text| text.len());
+        let list = length("/proc/thread-self/mountinfo");
+        let before = bytes_read();
+
+        let roots: Vec<_> = places.iter().map(|at| lab.walk(at).unwrap()).collect();
+        assert_eq!(lab.names(&lab.walk("0").unwrap().file).len(), MOUNTS / 2);
+        lab.export.release_idle(Duration::ZERO);
+        for root in &roots {
+            assert_eq!(lab.attr(&root.file).unwrap().ino, root.attr.ino);
+        }
+
+        // Whether a mount stays, /etc/fstab is asked each time that it is taken in.
+        let lists =
+            (bytes_read() - before).saturating_sub(2 * MOUNTS * length("/etc/fstab")) / list;
+        // A few, and more if the kernel gives up RESOLVE_CACHED because other tests mount something.
+        assert!((1..MOUNTS / 4).contains(&lists), "it was read {lists} times");
+        places.iter().for_each(|at| unmount(lab.path(at), UnmountFlags::DETACH).unwrap());
+    };
+    std::thread::spawn(test).join().expect("the test passes");
+}
+
+#[test]
+fn what_is_mounted_on_top_of_a_known_mount_is_seen() {
+    in_own_mounts(|lab| {
+        let names = || lab.names(&lab.walk("m").unwrap().file);
+        mount_new("proc", &lab.path("m"));
+        assert_eq!(names(), [""; 0]);
+        for file in ["lower", "upper"] {
+            mount_new("tmpfs", &lab.path("m"));
+            std::fs::write(lab.path("m").join(file), b"").unwrap();
+            assert_eq!(names(), [file]);
+        }
+        let upper = lab.walk("m/upper").unwrap();
+        lab.export.release_idle(Duration::ZERO);
+        assert_eq!(lab.attr(&upper.file).map(|attr| attr.ino), Ok(upper.attr.ino));
+        mount_new("proc", &lab.path("m"));
+        assert_eq!(names(), [""; 0]);
+    });
+}
+
+/// The kernel tells of no change of mounts then.
+#[test]
+fn mounts_move_with_the_directories_above_them() {
+    in_own_mounts(|lab| {
+        let names = |path| lab.names(&lab.walk(path).unwrap().file);
+        mount_new("proc", &lab.path("a/m"));
+        mount_new("tmpfs", &lab.path("b/m"));
+        std::fs::write(lab.path("b/m/file"), b"").unwrap();
+        for (barred, entered) in [("a/m", "b/m"), ("b/m", "a/m"), ("a/m", "b/m")] {
+            assert_eq!(names(entered), ["file"]);
+            assert_eq!(names(barred), [""; 0]);
+            for (from, to) in [("a", "c"), ("b", "a"), ("c", "b")] {
+                std::fs::rename(lab.path(from), lab.path(to)).unwrap();
+            }
+        }
+    });
+}

@@ -85,7 +85,7 @@ impl Watcher {
     pub(super) fn start(place: PathBuf, wake: Box<dyn Fn() + Send>) -> std::io::Result<Arc<Self>> {
         let watcher = Arc::new(Self {
             events: sys::group()?,
-            mounts: open_mountinfo()?,
+            mounts: mountinfo::open()?,
             lines: Mutex::new(mounts_below(&place)?),
             marks: Mutex::new(Marks::new(most_files())),
             place,
@@ -96,7 +96,7 @@ impl Watcher {
             own_at: AtomicU64::new(0),
             wake: Mutex::new(wake),
         });
-        let mounts = open_mountinfo()?;
+        let mounts = mountinfo::open()?;
         let waiting = Arc::clone(&watcher);
         std::thread::Builder::new()
             .name("mfsd-watch".to_owned())
@@ -409,10 +409,6 @@ fn most_files() -> usize {
     let limit = std::fs::read_to_string("/proc/sys/fs/fanotify/max_user_marks");
     let limit = limit.ok().and_then(|text| text.trim().parse::<usize>().ok());
     limit.map_or(MOST_FILES, |limit| MOST_FILES.min(limit / 2))
-}
-
-fn open_mountinfo() -> std::io::Result<File> {
-    File::open("/proc/self/mountinfo")
 }
 
 fn mounts_below(place: &PathBuf) -> std::io::Result<Vec<MountLine>> {
