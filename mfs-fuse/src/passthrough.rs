@@ -7,12 +7,12 @@
 //!
 //! Lock order: `Passthrough::inner` is a leaf; the ioctl under it does not sleep on I/O.
 
-use std::collections::{HashMap, HashSet};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use foldhash::{HashMap, HashSet};
 use fuser::{BackingId, FileHandle, FopenFlags};
 use mfs::export::as_backer;
 use mfs::sync::Mutex;

@@ -3,10 +3,10 @@
 //! One task for each node, which owns everything that belongs to it; so no node can delay another. It
 //! needs only a tokio runtime with I/O and time, of whatever kind.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use foldhash::HashMap;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::lane::{Generation, Greeting, OpenLane, Reports, Told};
@@ -108,7 +108,7 @@ impl Driver {
             quiet,
             leases,
             verdict: None,
-            callers: HashMap::new(),
+            callers: HashMap::default(),
             control: None,
             bulk: None,
             generation: 0,

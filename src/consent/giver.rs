@@ -2,13 +2,13 @@
 //!
 //! Lock order: `Given::claims` is a leaf.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use smallvec::SmallVec;
 

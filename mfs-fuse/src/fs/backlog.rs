@@ -5,11 +5,12 @@
 //!
 //! Lock order: `Backlog::inner` is a leaf.
 
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use mfs::sync::Mutex;
 use mfs::types::{DataVersion, InodeNo, NodeId};
 use tokio::sync::oneshot;

@@ -4,9 +4,9 @@
 //! Names, attributes, and files that are written. Not programs: who writes a file and who runs it is settled at mfsd. Nor new
 //! directories: what is asked for in them is remembered from the first time on, which takes a lease.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use mfs::client::Answered;
 use mfs::clock::since_boot;
 use mfs::consent::{DirectChange, DirectChanges, DirectWriting};

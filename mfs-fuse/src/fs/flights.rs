@@ -6,10 +6,10 @@
 //!
 //! Lock order: `Flights::under_way` is a leaf.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::sync::Mutex;
 use tokio::sync::watch;
 

@@ -10,11 +10,11 @@
 //!
 //! Lock order: `Growing::open` is a leaf.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use futures_util::future::BoxFuture;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;

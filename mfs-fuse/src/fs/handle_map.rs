@@ -2,10 +2,10 @@
 //!
 //! Lock order: `HandleMap::inner` is a leaf.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use foldhash::HashMap;
 use mfs::client::Answered;
 use mfs::client::session::{Held, HeldLocks};
 use mfs::lease::Stamp;

@@ -9,9 +9,9 @@
 //!
 //! Lock order: `Shared::users` and `Openings::files` are leaves.
 
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use foldhash::HashMap;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::op;

@@ -11,9 +11,9 @@
 //!
 //! Lock order: `KeptListings` before `InodeMap::inner` and the locks of `cache`; it may be taken under `OpenFile::listing`.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
+use foldhash::HashMap;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::op::DirEntry;

@@ -10,12 +10,12 @@
 //!
 //! Lock order: `Local::noted` is a leaf.
 
-use std::collections::HashMap;
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::client::Answered;
 use mfs::export::{Export, OpenFile, OpenMap, Opens, Pool};
 use mfs::sync::Mutex;

@@ -4,9 +4,9 @@
 //!
 //! Lock order: `LockWaiters::files` is a leaf.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use mfs::sync::Mutex;
 use mfs::types::InodeNo;
 use tokio::sync::Notify;

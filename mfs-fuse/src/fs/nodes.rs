@@ -5,11 +5,11 @@
 //!
 //! Lock order: `Nodes::roots` is a leaf.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use foldhash::HashMap;
 use mfs::export::Seal;
 use mfs::membership::View;
 use mfs::sync::Mutex;

@@ -5,13 +5,13 @@
 //!
 //! Lock order: `Table::places` is a leaf.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::sync::Mutex;
 use mfs::types::InodeNo;
 use rustix::fs::{MemfdFlags, memfd_create};

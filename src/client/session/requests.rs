@@ -1,9 +1,11 @@
 //! The requests of a session: those that queue and those in flight, each in exactly one place.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use foldhash::HashMap;
 
 use super::nature::{Class, opens_of};
 use super::{Ask, Lane};

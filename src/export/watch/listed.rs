@@ -3,8 +3,9 @@
 //! A reading and its listing are done by one thread, and know of each other through that.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::os::fd::AsFd;
+
+use foldhash::HashMap;
 
 use super::{Watched, changes_by_writing};
 use crate::export::tree::{Node, Tree};
@@ -29,7 +30,7 @@ impl Watched {
     /// What this thread lists from now on belongs to this reading.
     pub(super) fn begin_listing(&self) {
         let Self { began, looked, .. } = *self;
-        READING.set(Some(Reading { began, looked, listed: HashMap::new() }));
+        READING.set(Some(Reading { began, looked, listed: HashMap::default() }));
     }
 
     /// Whether it has listed a file with attributes of which every change is noticed.

@@ -8,8 +8,10 @@
 //! Moments are counted, not measured: one begins with each mark and each reading.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
+use foldhash::HashMap;
 
 use crate::clock;
 use crate::export::mounts::FsKey;
@@ -90,10 +92,10 @@ impl Marks {
             now: 0,
             readings: BTreeMap::new(),
             last_reading: clock::now(),
-            file_systems: HashMap::new(),
+            file_systems: HashMap::default(),
             is_any_marked: false,
-            by_fsid: HashMap::new(),
-            files: HashMap::new(),
+            by_fsid: HashMap::default(),
+            files: HashMap::default(),
             most,
             leaving: Leaving::default(),
             candidates: Vec::new(),

@@ -5,9 +5,9 @@
 //! the same elsewhere. So it believes names for a moment only, and of directories alone, which seldom lose theirs; and
 //! a home that wants the place of a directory back gets it when that moment is over.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::types::InodeNo;
 
 /// How long the kernel may follow a name after each answer.

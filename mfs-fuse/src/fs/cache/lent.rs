@@ -7,8 +7,7 @@
 //! until it has it (`PageCache::ask_again`). Of one that it has, what is answered while it is being told does no harm: the
 //! kernel does not take the answer to a question of before (fs/fuse/inode.c, `attr_version`).
 
-use std::collections::HashMap;
-
+use foldhash::HashMap;
 use mfs::types::InodeNo;
 
 /// The kernel's numbers of one file: as a rule one.

@@ -2,10 +2,11 @@
 //! it drops what is not covered any more. Nothing is shared with the messages that values came in, since a
 //! name of a few bytes would keep a message of a megabyte.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foldhash::{HashMap, HashSet};
 use mfs::types::op::{DirEntry, Entry};
 use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, Leases, XattrName, Xattrs};
 
@@ -471,7 +472,7 @@ impl Remembered {
 fn line_up(queue: &mut VecDeque<InodeNo>, files: &HashMap<InodeNo, Box<Remembered>>, ino: InodeNo) {
     queue.push_back(ino);
     if queue.len() > 2 * files.len() + 64 {
-        let mut seen = HashSet::new();
+        let mut seen = HashSet::default();
         queue.retain(|known| (files.contains_key(known) || *known == ino) && seen.insert(*known));
     }
 }

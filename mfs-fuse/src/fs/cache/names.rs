@@ -52,7 +52,7 @@ pub struct NamedAt {
 /// The files of one node, by their numbers there.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    files: HashMap<InodeNo, SmallVec<[Believed; 1]>>,
+    files: foldhash::HashMap<InodeNo, SmallVec<[Believed; 1]>>,
     /// The file that was found last by a name, by the hash of that and its directory. It may have lost the name since.
     by_name: HashMap<u64, InodeNo>,
     /// How many there may be before it is looked which are over.

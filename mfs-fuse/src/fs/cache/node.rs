@@ -1,11 +1,11 @@
 //! `NodeCache`: what is remembered of one node's files under leases, and what of it may be used now.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use mfs::client::SessionLeases;
 use mfs::clock;
 use mfs::lease::{Holder, OwnChange, Stamp, Touch};

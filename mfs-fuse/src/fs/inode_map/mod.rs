@@ -67,8 +67,8 @@ pub struct InodeMap {
 
 #[derive(Debug, Default)]
 struct Inner {
-    by_number: HashMap<InodeNo, Known>,
-    by_subject: HashMap<Arc<Subject>, InodeNo>,
+    by_number: foldhash::HashMap<InodeNo, Known>,
+    by_subject: foldhash::HashMap<Arc<Subject>, InodeNo>,
     /// Where the kernel has directories.
     by_place: HashMap<(InodeNo, FileName), InodeNo>,
     /// Numbers that programs see of subjects with other ones, and of how many.

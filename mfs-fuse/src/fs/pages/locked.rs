@@ -5,10 +5,10 @@
 //!
 //! Lock order: `Locked::directories` before what the argument of [`Locked::wait_for`] takes.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use mfs::types::InodeNo;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 

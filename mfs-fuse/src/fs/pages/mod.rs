@@ -23,11 +23,11 @@ mod telling;
 mod unused;
 
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::{HashMap, HashSet};
 use mfs::client::Returns;
 use mfs::clock::since_boot;
 use mfs::failpoint::{self, Point};

@@ -21,11 +21,11 @@ mod seen;
 mod sending;
 mod set;
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use futures_util::future::join_all;
 use mfs::client::{Answered, Returns};
 use mfs::clock::since_boot;

@@ -1,9 +1,9 @@
 //! `Claims`: the files that the mount of this node which changes files by itself (dfsa=1) is to leave to this daemon,
 //! since somebody else remembers something of them, runs them, or is about to change them (`mfs::consent`).
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use foldhash::{HashMap, HashSet};
 use mfs::consent::{Claim, Consent};
 use mfs::lease::{Event, Grantor, Touch};
 use mfs::types::{Incarnation, InodeNo, Leases, SessionId};
@@ -46,7 +46,7 @@ impl Drop for ClaimHold {
 
 impl Claims {
     pub(super) fn new(consent: Consent) -> Self {
-        Self { consent: Arc::new(consent), files: HashSet::new(), mounts: HashMap::new() }
+        Self { consent: Arc::new(consent), files: HashSet::default(), mounts: HashMap::default() }
     }
 
     /// A session of a mount of this node has begun.

@@ -3,10 +3,10 @@
 //! Nobody of this machine has such a file open: a guard keeps it so. It is taken with the lease, and given back
 //! when the lease is.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use foldhash::{HashMap, HashSet};
 use mfs::clock::since_boot;
 use mfs::lease::{Event, Grantor};
 use mfs::types::{InodeNo, Leases, SessionId};
@@ -133,7 +133,12 @@ impl Inner {
 
 impl KeptBack {
     pub(super) fn new(told: Unwritten) -> Self {
-        Self { files: HashMap::new(), directories: HashSet::new(), told, count: Arc::default() }
+        Self {
+            files: HashMap::default(),
+            directories: HashSet::default(),
+            told,
+            count: Arc::default(),
+        }
     }
 
     fn recount(&self) {

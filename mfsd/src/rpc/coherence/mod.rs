@@ -23,11 +23,11 @@ mod kept_back;
 mod picture;
 mod removed;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::clock;
 use mfs::consent::Consent;
 use mfs::export::{Changed, Interest, LocalChanges};
@@ -149,11 +149,11 @@ impl Coherence {
                 grantor: Grantor::new(terms, grace),
                 term: terms.term,
                 patience: terms.patience,
-                waiting: HashMap::new(),
+                waiting: HashMap::default(),
                 last_change: 0,
                 lengths: Lengths::new(terms.patience),
-                growing: HashMap::new(),
-                streams: HashMap::new(),
+                growing: HashMap::default(),
+                streams: HashMap::default(),
                 cut: Vec::new(),
                 guards: Guards::new(guards),
                 delegated: Delegated::default(),

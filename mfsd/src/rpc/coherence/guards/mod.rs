@@ -8,9 +8,9 @@
 
 mod order;
 
-use std::collections::HashMap;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::clock::since_boot;
 use mfs::lease::{Event, Grantor, Touch};
 use mfs::sync::MutexGuard;
@@ -242,7 +242,12 @@ impl Inner {
 impl Guards {
     pub(super) fn new(most: usize) -> Self {
         m::SERVER_FILES_GUARDED_LIMIT.set(i64::try_from(most).unwrap_or(i64::MAX));
-        Self { most, files: HashMap::new(), order: Order::default(), writers: HashMap::new() }
+        Self {
+            most,
+            files: HashMap::default(),
+            order: Order::default(),
+            writers: HashMap::default(),
+        }
     }
 
     fn is_full(&self) -> bool {

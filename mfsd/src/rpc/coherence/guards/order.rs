@@ -6,9 +6,10 @@
 //!
 //! Room is made before it is used up: a file that finds none takes three messages instead of one, and none is fetched ahead.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::types::InodeNo;
 
 /// How many give way together.
