@@ -269,10 +269,8 @@ impl Tree for ExportTree {
     }
 
     fn contents_of(open: &OpenFile, most: u32) -> Option<Bytes> {
-        let length = open.length().filter(|length| *length <= u64::from(most))?;
-        // One byte more would show that it has grown.
-        let read = open.read(0, u32::try_from(length).ok()?.saturating_add(1)).ok()?;
-        (read.data.len() as u64 == length).then_some(read.data)
+        // Reading nothing would leave the time of access as it is.
+        open.read(0, most.max(1)).ok().map(|read| read.data)
     }
 
     fn read_at_once(open: &OpenFile, offset: u64, size: u32) -> Option<ReadData> {

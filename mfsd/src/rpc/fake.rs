@@ -443,7 +443,7 @@ impl Tree for FakeTree {
 
     fn contents_of(open: &FakeFile, most: u32) -> Option<Bytes> {
         let data = open.data.lock();
-        (data.len() <= most as usize).then(|| Bytes::copy_from_slice(&data))
+        Some(data.iter().take(most as usize).copied().collect())
     }
 
     /// Each write appends.

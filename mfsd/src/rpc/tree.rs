@@ -223,7 +223,7 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// The attributes of an open file.
     fn attr_of_open(open: &Self::Open) -> Result<Attr, Errno>;
 
-    /// All that is in an open file, if that is no more than so many bytes; read as if its opener did.
+    /// The beginning of an open file, so many bytes at most; read as if its opener did.
     fn contents_of(open: &Self::Open, most: u32) -> Option<Bytes>;
 
     /// What a reading gives, if that takes no waiting.
