@@ -57,6 +57,9 @@ pub struct KernelLease {
     _slot: FdSlot,
 }
 
+/// For so many files that are being written there are leases left at least, if an eighth of all is enough for that.
+const FEWEST_WRITTEN: usize = 128;
+
 /// Blocks of 512 bytes from which on freeing them is left to a thread of its own: 16 MiB.
 const MANY_BLOCKS: i64 = 32 << 10;
 
@@ -96,7 +99,8 @@ impl Export {
 
     /// Most files that leases for reading should be held on at a time: the others are for files that are being written.
     pub fn most_leased(&self) -> usize {
-        self.tree.kernel_leases.budget.limit() / 8 * 7
+        let all = self.tree.kernel_leases.budget.limit();
+        all - (all / 32).max(FEWEST_WRITTEN.min(all / 8))
     }
 
     /// A lease on an open file that is open for reading alone, and who else of this machine has it open.
