@@ -114,6 +114,9 @@ metrics! {
     /// Creations and removals that were answered together with an earlier one of their directory.
     SERVER_CHANGES_BATCHED: Counter = "mfs_server_changes_batched_total",
         Counter, Count, Stable, Daemon;
+    /// Small files and directories that were handed to a thread together with an earlier one.
+    SERVER_FETCHES_BATCHED: Counter = "mfs_server_fetches_batched_total",
+        Counter, Count, Stable, Daemon;
     /// Bytes of file data written for peers and mounts.
     SERVER_WRITTEN_BYTES: Counter = "mfs_server_written_bytes_total",
         Counter, Bytes, Stable, Daemon;

@@ -53,8 +53,11 @@ fn given_files(two: &Two<'_>) {
 fn who_reads_file_after_file_finds_the_next_ones_there(two: &Two<'_>) {
     given_files(two);
     let line = "test $(cat $(ls -U) | sort -u | wc -l) = 400";
+    let batched = || two.home().0.daemon_figures()["mfs_server_fetches_batched_total"].as_u64();
+    let before = batched();
     let [fetched, used] = Quiet::mount(two).raised_by(line, PREFETCHES);
     assert!(used > 150 && fetched <= 400, "{used} of {fetched} were used");
+    assert!(batched() > before, "the home took each by itself");
 }
 
 fn what_was_fetched_ahead_is_as_new_as_its_file(two: &Two<'_>) {

@@ -11,6 +11,7 @@ use mfs::types::{Incarnation, NodeId, OpenId, SessionId};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use super::dispatch::Convoys;
 use super::lane::Lane;
 use super::limits::Limits;
 use super::lock_waits::LockWaits;
@@ -51,6 +52,8 @@ pub(super) struct Session<T: Tree> {
     pub(super) opens: Mutex<OpenTable<T::Open>>,
     /// What its client uses no more, and a request is about to close.
     pub(super) released: Mutex<Vec<OpenId>>,
+    /// What it fetches together.
+    pub(super) convoys: Convoys,
     /// What it owns in the tree; `None` when it is over.
     pub(super) tenant: Mutex<Option<Arc<T::Tenant>>>,
     /// The requests that wait for a lock.
@@ -101,6 +104,7 @@ impl<T: Tree> Session<T> {
             replies: Mutex::new(ReplyCache::new(limits.slots)),
             opens: Mutex::new(OpenTable::new()),
             released: Mutex::default(),
+            convoys: Convoys::default(),
             tenant: Mutex::new(Some(tenant)),
             waits: Mutex::default(),
             remembers: AtomicBool::new(false),

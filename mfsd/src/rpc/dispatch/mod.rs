@@ -2,6 +2,7 @@
 //! block, locks and open files after. What was begun is finished, whatever becomes of its stream.
 
 mod batches;
+mod convoys;
 mod ending;
 mod entering;
 mod filling;
@@ -29,6 +30,7 @@ use mfs::types::{
 use mfs::wire::{Failure, ProtocolCode, Refusal, Request};
 
 use self::batches::Batches;
+pub(super) use self::convoys::Convoys;
 use self::entering::enter;
 use self::lines::{Head, Lines};
 use super::coherence::{Asked, Asker, ChangeHold, ClaimHold, Coherence};
@@ -163,7 +165,8 @@ impl<T: Tree> Dispatch<T> {
             hints,
             head: None,
         };
-        let is_submitted = job.unless_read_in_place().is_some_and(Job::line_up);
+        let job = job.unless_read_in_place();
+        let is_submitted = job.is_some_and(|job| job.unless_convoyed().is_none_or(Job::line_up));
         self.close_meanwhile(session, releases && !is_submitted);
     }
 
