@@ -260,7 +260,9 @@ impl Port {
             && let Some(known) = self.fs.entry_at_once(asker, parent, name)
         {
             let known = known.inspect(|found| self.fs.has_looked_up(parent, found));
-            return Self::answer_known("lookup", reply, self.fs.named(parent, name, known));
+            let prefetch = self.fs.prefetch_for_name(asker, parent);
+            Self::answer_known("lookup", reply, self.fs.named(parent, name, known));
+            return prefetch.into_iter().for_each(|prefetch| self.begin(prefetch));
         }
         self.answer(
             "lookup",

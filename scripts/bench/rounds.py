@@ -75,6 +75,26 @@ def walk(directory, inputs):
         yield row, timed(["du", "-s", directory])
 
 
+def wide(directory, _inputs):
+    """Many small directories side by side, as of packages, mail or samples."""
+    if not os.listdir(directory):
+        run(f"cd {directory} && for d in $(seq 600); do mkdir $d && for f in 1 2 3 4; do echo $d >$d/$f; done; done", 180)
+    for row, command in [("du", "du -s"), ("grep -r", "grep -rc ."), ("stat by names", "seq 600 | sed 's,.*,&/1 &/2 &/3 &/4,' | xargs stat -c %s")]:
+        cool(directory)
+        yield f"{row}, 600 directories of 4 files, client cold", timed(f"cd {directory} && {command} >/dev/null")
+
+
+def checkout(directory, inputs):
+    status = ["git", "-C", directory, "status", "--porcelain"]
+    if not os.listdir(directory):
+        run(["git", "clone", "-q", f"file://{inputs}/repository.git", directory], 180)
+        # git reads files again that are as young as its index.
+        time.sleep(1.1)
+        run(status)
+    cool(directory)
+    yield "git status, client cold", timed(status)
+
+
 def many(directory, inputs):
     files = 5000
     loop = lambda operation: each(f"{inputs}/loops {operation} {directory} {files} 4096 1 600")
@@ -83,6 +103,7 @@ def many(directory, inputs):
     for row, operation in [("stat one of 5,000 files, client cold", "stat"), ("read one of them, client cold", "read")]:
         cool(directory)
         yield row, loop(operation)
+    yield "read one of them again", loop("read")
     cool(directory)
     yield "stat one of them by 16 threads, client cold", each(f"{inputs}/loops stat {directory} {files} 4096 16 600")
     for row, command in [("du", "du -s"), ("ls -l", "ls -l")]:
@@ -332,7 +353,7 @@ def mounts(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts}
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -41,6 +41,7 @@ mod stage;
 mod sweeps;
 mod symlinks;
 mod sys;
+mod trees;
 mod turns;
 mod updates;
 mod users;
@@ -79,6 +80,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("sweeps", sweeps::CASES),
     ("symlinks", symlinks::CASES),
     ("access", access::CASES),
+    ("trees", trees::CASES),
     ("turns", turns::CASES),
     ("updates", updates::CASES),
     ("users", users::CASES),
@@ -107,6 +109,7 @@ fn main() -> ExitCode {
                 | "growth"
                 | "messages"
                 | "sweeps"
+                | "trees"
                 | "access"
                 | "users"
                 | "rivals"

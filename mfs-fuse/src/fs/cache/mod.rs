@@ -36,11 +36,11 @@ mod sweep;
 pub(super) mod tests;
 mod walk;
 
-use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::{self, since_boot};
 use mfs::sync::{Mutex, RwLock};
@@ -59,7 +59,7 @@ pub use self::node::{Collecting, NodeCache, Reached};
 pub(super) use self::pattern::{Fetch, First, STRETCH};
 pub use self::proofs::Proven;
 pub(super) use self::squashed::Permission;
-pub(super) use self::sweep::Cursor;
+pub(super) use self::sweep::{Cursor, Trail, Visit};
 use super::MountedFs;
 use super::growing::Growing;
 use super::later::Later;

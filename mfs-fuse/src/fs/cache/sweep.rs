@@ -4,11 +4,11 @@
 //! Nothing is fetched that has not been earned: by what was missed, and more by what was fetched ahead and then used. So what is
 //! fetched in vain is a small multiple of what is used, whatever programs do.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
+use foldhash::{HashMap, HashSet};
 use mfs::telemetry::metrics::{MOUNT_PREFETCHES, MOUNT_PREFETCHES_USED};
-use mfs::types::InodeNo;
+use mfs::types::{FileId, FileKind, InodeNo};
 
 use super::node::NodeCache;
 
@@ -27,6 +27,9 @@ const MOST_CREDIT: usize = 64;
 /// Most that are fetched and not used yet, for a [`PAUSE`] after the home has recalled such a one: it may have no room for more.
 const SHORT_LEAD: usize = 64;
 
+/// While so many of a kind are fetched and not used yet, none are in directories that the reader has not come to: he may never.
+const FAR_LEAD: usize = 128;
+
 /// A sweep is over when nothing has shown it for so long.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -41,10 +44,38 @@ pub(super) struct Sweep {
     seen: Duration,
     /// Until when the lead is short.
     short_until: Duration,
-    /// What has not been used yet, and whether it was missed, not fetched ahead.
-    unused: HashMap<InodeNo, bool>,
-    /// With when they were moved last.
-    places: HashMap<InodeNo, (Cursor, Duration)>,
+    /// What was missed, and has not been used yet.
+    missed: HashSet<InodeNo>,
+    /// The same of files that were fetched ahead.
+    files: HashSet<InodeNo>,
+    /// And of directories, which have a lead of their own: files are found by their listings.
+    directories: HashSet<InodeNo>,
+    /// By directory and by the kind of what is fetched there, with when they were moved last.
+    places: HashMap<(InodeNo, FileKind), (Cursor, Duration)>,
+    /// By that kind.
+    trails: HashMap<FileKind, Trail>,
+    /// By directory and kind, the first directory in it in which something was used.
+    firsts: HashMap<(InodeNo, FileKind), InodeNo>,
+}
+
+/// Where fetching is to go on beyond the reader's directory.
+#[derive(Debug, Default)]
+pub(in crate::fs) struct Trail {
+    /// In and below these directories; the last one first.
+    pub visits: Vec<Visit>,
+    /// How many more entries may be looked at there that turn out not to be worth fetching.
+    pub patience: usize,
+}
+
+/// A directory of a trail.
+#[derive(Debug)]
+pub(in crate::fs) struct Visit {
+    /// The id by which it was reached.
+    pub file: FileId,
+    /// Its number at its home.
+    pub home: InodeNo,
+    /// The index of the entry from which on directories in it have not been entered.
+    pub next: usize,
 }
 
 /// How far the entries of a directory were considered: once round, from the first file that was used there.
@@ -59,50 +90,61 @@ pub(in crate::fs) struct Cursor {
 // === impl Sweep ===
 
 impl Sweep {
-    fn miss(&mut self, now: Duration, file: InodeNo) {
+    pub(super) fn miss(&mut self, now: Duration, file: InodeNo) {
         if now.saturating_sub(self.seen) >= PAUSE {
             *self = Self::default();
         }
         (self.misses, self.seen) = (self.misses.saturating_add(1), now);
         if self.misses > BEGINS_AFTER {
-            self.add_unused(file, true);
+            add(&mut self.missed, file);
         }
     }
 
     /// A file is used. How many may be fetched now.
     fn earn(&mut self, now: Duration, file: InodeNo) -> usize {
-        let Some(was_missed) = self.unused.remove(&file) else { return 0 };
+        let [was_missed, is_file, is_directory] = self.unused().map(|set| set.remove(&file));
+        if !(was_missed || is_file || is_directory) {
+            return 0;
+        }
         if !was_missed {
             MOUNT_PREFETCHES_USED.add_one();
         }
         let earned = if was_missed { EARNED.0 } else { EARNED.1 };
         (self.credit, self.seen) = (MOST_CREDIT.min(self.credit + earned), now);
-        let lead = if now < self.short_until { SHORT_LEAD } else { usize::MAX };
-        let most = self.credit.min(lead.saturating_sub(self.unused.len()));
+        let lead = if now < self.short_until && !is_directory { SHORT_LEAD } else { usize::MAX };
+        let most = self.credit.min(lead.saturating_sub(self.files.len()));
         if was_missed || most >= BATCH.1 { most.min(BATCH.0) } else { 0 }
     }
 
     /// The contents of a file are not remembered any more.
     pub(super) fn lose(&mut self, now: Duration, file: InodeNo) {
-        if self.unused.contains_key(&file) {
+        if self.files.contains(&file) {
             // Some of them will never be used, and would take the place of those that are.
-            self.unused.clear();
+            self.files.clear();
             self.short_until = now + PAUSE;
         }
     }
 
-    fn spend(&mut self, files: &[InodeNo]) {
+    fn spend(&mut self, kind: FileKind, files: &[InodeNo]) {
         MOUNT_PREFETCHES.add(files.len() as u64);
         self.credit = self.credit.saturating_sub(files.len());
-        files.iter().for_each(|file| self.add_unused(*file, false));
+        files.iter().for_each(|file| add(self.fetched(kind), *file));
     }
 
-    fn add_unused(&mut self, file: InodeNo, was_missed: bool) {
-        if self.unused.len() >= MANY {
-            self.unused.clear();
-        }
-        self.unused.insert(file, was_missed);
+    fn fetched(&mut self, kind: FileKind) -> &mut HashSet<InodeNo> {
+        if kind == FileKind::Directory { &mut self.directories } else { &mut self.files }
     }
+
+    const fn unused(&mut self) -> [&mut HashSet<InodeNo>; 3] {
+        [&mut self.missed, &mut self.files, &mut self.directories]
+    }
+}
+
+fn add(unused: &mut HashSet<InodeNo>, file: InodeNo) {
+    if unused.len() >= MANY {
+        unused.clear();
+    }
+    unused.insert(file);
 }
 
 // === impl NodeCache ===
@@ -115,7 +157,7 @@ impl NodeCache {
 
     /// Whether [`Self::note_use`] may allow anything.
     pub(in crate::fs) fn is_unused(&self, file: InodeNo) -> bool {
-        self.inner.lock().sweep.unused.contains_key(&file)
+        self.inner.lock().sweep.unused().iter().any(|set| set.contains(&file))
     }
 
     /// A file or directory is used. How many may be fetched ahead now.
@@ -124,19 +166,56 @@ impl NodeCache {
     }
 
     /// These are fetched ahead.
-    pub(in crate::fs) fn note_prefetched(&self, files: &[InodeNo]) {
-        self.inner.lock().sweep.spend(files);
+    pub(in crate::fs) fn note_prefetched(&self, kind: FileKind, files: &[InodeNo]) {
+        self.inner.lock().sweep.spend(kind, files);
     }
 
-    /// How far the files of a directory were considered just now. Who comes back to it later and misses one begins anew: they were
+    /// Whether more of this kind may be fetched in directories that the reader has not come to.
+    pub(in crate::fs) fn may_lead_on(&self, kind: FileKind) -> bool {
+        self.inner.lock().sweep.fetched(kind).len() < FAR_LEAD
+    }
+
+    /// Something is used in a directory. Whether that began in another one of its parent.
+    pub(in crate::fs) fn has_sibling(
+        &self,
+        parent: (InodeNo, FileKind),
+        directory: InodeNo,
+    ) -> bool {
+        let firsts = &mut self.inner.lock().sweep.firsts;
+        if firsts.len() >= MANY {
+            firsts.clear();
+        }
+        *firsts.entry(parent).or_insert(directory) != directory
+    }
+
+    /// Where fetching is to go on, until [`Self::set_trail`]. Of two who take it at once one finds none, which costs some misses.
+    pub(in crate::fs) fn take_trail(&self, kind: FileKind) -> Trail {
+        self.inner.lock().sweep.trails.remove(&kind).unwrap_or_default()
+    }
+
+    /// Puts it back.
+    pub(in crate::fs) fn set_trail(&self, kind: FileKind, trail: Trail) {
+        self.inner.lock().sweep.trails.insert(kind, trail);
+    }
+
+    /// How far a directory's entries of one kind were considered just now. Who comes back to it later and misses one begins anew: they were
     /// recalled or pushed out.
-    pub(in crate::fs) fn cursor(&self, now: Duration, directory: InodeNo) -> Option<Cursor> {
+    pub(in crate::fs) fn cursor(
+        &self,
+        now: Duration,
+        directory: (InodeNo, FileKind),
+    ) -> Option<Cursor> {
         let (cursor, moved) = *self.inner.lock().sweep.places.get(&directory)?;
         (now.saturating_sub(moved) < PAUSE).then_some(cursor)
     }
 
     /// Notes that.
-    pub(in crate::fs) fn set_cursor(&self, now: Duration, directory: InodeNo, cursor: Cursor) {
+    pub(in crate::fs) fn set_cursor(
+        &self,
+        now: Duration,
+        directory: (InodeNo, FileKind),
+        cursor: Cursor,
+    ) {
         let places = &mut self.inner.lock().sweep.places;
         if places.len() >= MANY {
             places.clear();
@@ -162,7 +241,7 @@ mod tests {
             let next = (last.max(number) + 1..).take(sweep.earn(now, file));
             let next: Vec<_> = next.filter_map(InodeNo::new).collect();
             last = next.last().map_or(last, |file| file.get());
-            sweep.spend(&next);
+            sweep.spend(FileKind::Regular, &next);
             fetched.extend(next);
         }
         (missed, fetched.len())
@@ -180,15 +259,15 @@ mod tests {
     fn the_lead_is_short_once_something_was_recalled_unused() {
         let mut sweep = Sweep::default();
         read(&mut sweep, PAUSE, 1..=200);
-        assert!(sweep.unused.len() > SHORT_LEAD);
+        assert!(sweep.files.len() > SHORT_LEAD);
         sweep.lose(PAUSE, InodeNo::new(201).unwrap());
         assert_eq!(read(&mut sweep, PAUSE, 1_001..=2_000).0, 1);
-        assert!(sweep.unused.len() <= SHORT_LEAD, "{}", sweep.unused.len());
+        assert!(sweep.files.len() <= SHORT_LEAD, "{}", sweep.files.len());
     }
 
     #[test]
     fn a_directory_that_was_left_is_considered_anew() {
-        let (node, directory) = (NodeCache::default(), InodeNo::FIRST);
+        let (node, directory) = (NodeCache::default(), (InodeNo::FIRST, FileKind::Regular));
         let at_its_end = Cursor { next: 9, left: 0 };
         node.set_cursor(PAUSE, directory, at_its_end);
         assert_eq!(node.cursor(PAUSE + PAUSE / 2, directory), Some(at_its_end));

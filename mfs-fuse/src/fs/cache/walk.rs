@@ -71,7 +71,11 @@ impl NodeCache {
         }
         let mut inner = self.inner.lock();
         let before = inner.missed.get(&directory).map_or(0, Missed::names);
-        inner.walk.lists(now, before.saturating_add(1))
+        let lists = inner.walk.lists(now, before.saturating_add(1));
+        if lists {
+            inner.sweep.miss(now, directory);
+        }
+        lists
     }
 }
 

@@ -1,0 +1,199 @@
+//! `Choice`: which files, or which directories, are fetched ahead for one that was used.
+//!
+//! First those beside the file, or in the directory. Then those of the directories below and after it, depth first and as they are
+//! listed, which is how find(1), du(1) and tar(1) go (fts(3)). Else the reader would wait for two round trips in each directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mfs::types::op::DirEntry;
+use mfs::types::{Attr, FileId, FileKind, InodeNo};
+use mfs::wire::features;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::fs::Request;
+use crate::fs::cache::{Cursor, NodeCache, Reached, Trail, Visit};
+use crate::fs::io::is_due;
+use crate::fs::listing::SMALL_DIRECTORY;
+use crate::fs::rights::{is_allowed, is_entitled};
+
+/// Most directories that one choice enters or leaves: a thread that reads requests makes it.
+const MOST_STEPS: usize = 16;
+
+/// Most directories of a trail. Who jumps about adds one each time, and never comes back to the first.
+const LONGEST_TRAIL: usize = 64;
+
+/// How much patience a trail gains by each choice, and has at most. Else a tree of which nothing may be fetched, as under `relatime`,
+/// would be searched again and again.
+const PATIENCE: (usize, usize) = (8, 256);
+
+/// One that is being made.
+pub(super) struct Choice<'a> {
+    pub(super) reader: &'a Request,
+    pub(super) cache: &'a NodeCache,
+    /// The room for what is under way.
+    pub(super) room: &'a Arc<Semaphore>,
+    pub(super) now: Duration,
+    /// What is chosen is of its kind.
+    pub(super) used: &'a Attr,
+    /// How many are earned.
+    pub(super) most: usize,
+}
+
+/// A file or directory that is to be fetched.
+pub(super) struct Wanted {
+    pub(super) file: FileId,
+    pub(super) attr: Attr,
+    _room: OwnedSemaphorePermit,
+}
+
+// === impl Choice ===
+
+impl Choice<'_> {
+    /// Chooses, beginning with this directory, which lies in `parent`.
+    pub(super) fn make(
+        &self,
+        (file, home): (FileId, InodeNo),
+        parent: Option<(FileId, InodeNo)>,
+    ) -> Vec<Wanted> {
+        let (mut wanted, kind) = (Vec::new(), self.used.kind);
+        let mut trail = self.cache.take_trail(kind);
+        trail.patience = PATIENCE.1.min(trail.patience + PATIENCE.0);
+        // Who uses one directory alone wants nothing of those beside it.
+        let parent = parent.filter(|(_, parent)| self.cache.has_sibling((*parent, kind), home));
+        if let Some(parent) = parent.clone().filter(|_| self.cursor(home).is_none()) {
+            self.enter(&mut trail.visits, parent, Some(home));
+        }
+        let own = self.enter(&mut trail.visits, (file, home), Some(self.used.ino));
+        if own.is_none_or(|entries| self.consider(home, &entries, &mut wanted, &mut entries.len()))
+        {
+            if self.cache.may_lead_on(kind) {
+                self.follow(&mut trail, &mut wanted);
+            } else if let (Some((file, parent)), FileKind::Directory) = (parent, kind)
+                && let Some(entries) = self.listing(&file, parent)
+            {
+                // He takes them in another order than they are listed in.
+                self.consider(parent, &entries, &mut wanted, &mut trail.patience);
+            }
+        }
+        self.cache.set_trail(kind, trail);
+        wanted
+    }
+
+    /// Goes on along a trail until enough is chosen.
+    fn follow(&self, Trail { visits: trail, patience }: &mut Trail, wanted: &mut Vec<Wanted>) {
+        let mut postponed = Vec::new();
+        for _ in 0..MOST_STEPS {
+            let Some(visit) = trail.last_mut() else { break };
+            let entries = self.listing(&visit.file, visit.home).unwrap_or_default();
+            if !self.consider(visit.home, &entries, wanted, patience) {
+                break;
+            }
+            let mut rest = entries.iter().enumerate().skip(visit.next);
+            let Some((at, entry)) = rest.find(|(_, entry)| entry.kind == FileKind::Directory)
+            else {
+                trail.pop();
+                continue;
+            };
+            visit.next = at + 1;
+            let below = self.find(visit.home, entry).filter(|(_, attr)| self.may_read(attr));
+            let Some((file, Attr { ino, .. })) = below else { continue };
+            let is_asked_for =
+                self.cache.is_unused(ino) || wanted.iter().any(|other| other.attr.ino == ino);
+            if is_asked_for && self.listing(&file, ino).is_none() {
+                visit.next = at;
+                postponed.extend(trail.pop());
+            } else {
+                self.enter(trail, (file, ino), None);
+            }
+        }
+        trail.extend(postponed.into_iter().rev());
+    }
+
+    /// The entries of a directory, if they are remembered. Unless they were considered just now that begins, with the one that
+    /// leads to `first`.
+    fn enter(
+        &self,
+        trail: &mut Vec<Visit>,
+        (file, home): (FileId, InodeNo),
+        first: Option<InodeNo>,
+    ) -> Option<Arc<Vec<DirEntry>>> {
+        let entries = self.listing(&file, home)?;
+        if self.cursor(home).is_none() {
+            let position = |first| entries.iter().position(|entry| entry.ino == first);
+            let next = first.and_then(position).unwrap_or(0);
+            let cursor = Cursor { next, left: entries.len() };
+            self.cache.set_cursor(self.now, (home, self.used.kind), cursor);
+            trail.retain(|other| other.home != home);
+            trail.push(Visit { file, home, next });
+            trail.drain(..trail.len().saturating_sub(LONGEST_TRAIL));
+        }
+        Some(entries)
+    }
+
+    /// Adds what is worth it of a directory's own entries, until `patience` of them were not. Whether it is through with them.
+    fn consider(
+        &self,
+        home: InodeNo,
+        entries: &[DirEntry],
+        wanted: &mut Vec<Wanted>,
+        patience: &mut usize,
+    ) -> bool {
+        let Some(mut cursor) = self.cursor(home).filter(|_| !entries.is_empty()) else {
+            return true;
+        };
+        while wanted.len() < self.most
+            && cursor.left > 0
+            && *patience > 0
+            && let Ok(room) = Arc::clone(self.room).try_acquire_owned()
+        {
+            let entry = &entries[cursor.next % entries.len()];
+            cursor = Cursor { next: cursor.next + 1, left: cursor.left - 1 };
+            if entry.kind != self.used.kind {
+                continue;
+            }
+            match self.find(home, entry).filter(|(file, attr)| self.is_worth_fetching(file, attr)) {
+                Some((file, attr)) => wanted.push(Wanted { file, attr, _room: room }),
+                None => *patience -= 1,
+            }
+        }
+        self.cache.set_cursor(self.now, (home, self.used.kind), cursor);
+        cursor.left == 0
+    }
+
+    fn is_worth_fetching(&self, file: &FileId, attr: &Attr) -> bool {
+        let cache = self.cache;
+        if !self.may_read(attr) {
+            return false;
+        }
+        if attr.kind == FileKind::Directory {
+            return cache.has(features::LISTS)
+                && attr.size <= SMALL_DIRECTORY
+                && attr.ino != self.used.ino
+                && self.listing(file, attr.ino).is_none();
+        }
+        cache.opens_briefly(attr) && !is_due(attr) && cache.reading(self.now, attr.ino).is_none()
+    }
+
+    /// A directory he must be allowed to search, too.
+    fn may_read(&self, attr: &Attr) -> bool {
+        let Request { asker, caller } = self.reader;
+        let may = |runs| {
+            is_allowed(attr, *asker, runs) || is_entitled(attr, caller, runs, self.cache.trusts(0))
+        };
+        may(false) && (attr.kind != FileKind::Directory || may(true))
+    }
+
+    fn find(&self, directory: InodeNo, entry: &DirEntry) -> Option<(FileId, Attr)> {
+        let (file, home) = self.cache.file_of(directory, &entry.name)?;
+        Some((file, self.cache.attr_if_held(self.now, home)?))
+    }
+
+    fn listing(&self, file: &FileId, home: InodeNo) -> Option<Arc<Vec<DirEntry>>> {
+        self.cache.listing(self.now, self.reader.asker.uid, Reached { home, file })
+    }
+
+    fn cursor(&self, directory: InodeNo) -> Option<Cursor> {
+        self.cache.cursor(self.now, (directory, self.used.kind))
+    }
+}

@@ -1,0 +1,147 @@
+//! Fetching ahead of who reads his way through a tree (`cache::sweep`): the small files and directories that he is likely to want
+//! next (`choice`). Many are asked for together, by the messages that he would have caused one after the other; what comes is
+//! remembered as if he had.
+//!
+//! Only what he is known to be allowed to read (`rights`), and no file whose time of access would tell that it was read. Of the own node
+//! (dfsa=1) directories alone: no file of it is ever missed.
+
+mod choice;
+
+use std::sync::Arc;
+
+use mfs::clock::since_boot;
+use mfs::eager;
+use mfs::types::{Access, Caller, FileKind, InodeNo, NodeId, OpenFlags, op};
+use tokio::sync::Semaphore;
+
+use self::choice::{Choice, Wanted};
+use super::backing::Backing;
+use super::cache::{Collecting, Reached};
+use super::handle_map::{Fh, Opener};
+use super::listing::whole;
+use super::process::Asker;
+use super::{MountedFs, Request};
+
+/// Most that are under way: what a program waits for comes behind them.
+const MOST: usize = 32;
+
+/// The room for what is under way.
+#[derive(Debug)]
+pub(super) struct Prefetches(Arc<Semaphore>);
+
+// === impl Prefetches ===
+
+impl Default for Prefetches {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MOST)))
+    }
+}
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// Somebody has opened a file to read it, or a directory: what fetches that which he is likely to want next, if anything. To be
+    /// called before he is answered, while his groups can be read.
+    pub fn prefetch(
+        self: &Arc<Self>,
+        asker: Asker,
+        fh: Fh,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let handle = self.handles.find(fh)?;
+        let open =
+            handle.as_open().filter(|open| self.cache.node(open.node).is_unused(open.home))?;
+        // Who has opened a directory here was not looked at, and may be gone by now.
+        let caller = match &open.opener {
+            Opener::Here(here) if here.is_directory() => asker.caller(),
+            Opener::Here(_) | Opener::AtHome(..) => open.caller().clone(),
+        };
+        Some(self.batch_for(caller, open.ino, (open.node, open.home)))
+    }
+
+    /// The same for who has looked up a name in a directory, as git(1) does without listing any (`cache::walk`).
+    pub fn prefetch_for_name(
+        self: &Arc<Self>,
+        asker: Asker,
+        directory: InodeNo,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let (node, home) = self.home_of(directory)?;
+        let is_first = self.cache.node(node).is_unused(home);
+        is_first.then(|| self.batch_for(asker.caller(), directory, (node, home)))
+    }
+
+    fn batch_for(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: InodeNo,
+        key: (NodeId, InodeNo),
+    ) -> impl Future<Output = ()> + Send + use<> {
+        // He is not waited for, and may be gone before it is there.
+        let reader = Request { asker: Asker { uid: caller.uid, gid: caller.gid, tid: 0 }, caller };
+        let fs = Arc::clone(self);
+        // All of a batch go out together.
+        async move { eager::at_once(|| fs.begin_batch(&reader, ino, key)) }
+    }
+
+    fn begin_batch(
+        self: &Arc<Self>,
+        reader: &Request,
+        ino: InodeNo,
+        (node, home): (NodeId, InodeNo),
+    ) {
+        let (cache, now) = (self.cache.node(node), since_boot());
+        let most @ 1.. = cache.note_use(now, home) else { return };
+        let Some(used) = cache.attr_if_held(now, home) else { return };
+        let at_home = |ino| self.at_home(&self.inodes.find(ino)?).map(|(_, id, home)| (id, home));
+        let parent_of = |home| at_home(cache.believed(home).first()?.parent);
+        let directory = match used.kind {
+            FileKind::Directory => at_home(ino),
+            // Its home had no lease for this one, as when it is out of descriptors: the next would come in vain.
+            _ if cache.reading(now, home).is_none() => None,
+            _ => parent_of(home),
+        };
+        let Some((file, directory)) = directory else { return };
+        let backing = self.nodes.backing_of(node, &file).ok();
+        let Some(backing) = backing.and_then(|backing| backing.at_server()) else { return };
+        let room = &self.prefetches.0;
+        let choice = Choice { reader, cache: &cache, room, now, used: &used, most };
+        let mut wanted = choice.make((file, directory), parent_of(directory));
+        // Below an overlay of the own node may lie files that are used directly.
+        wanted.retain(|wanted| {
+            used.kind == FileKind::Directory
+                || self.nodes.local(node).is_none_or(|local| !local.serves(&wanted.file))
+        });
+        let numbers: Vec<_> = wanted.iter().map(|wanted| wanted.attr.ino).collect();
+        cache.note_prefetched(used.kind, &numbers);
+        for wanted in wanted {
+            let (fs, reader, backing) = (Arc::clone(self), reader.clone(), backing.clone());
+            eager::spawn(async move { fs.fetch_wanted(&reader, (node, &backing), wanted).await });
+        }
+    }
+
+    /// Without effect if it fails: then who wants it asks for it.
+    async fn fetch_wanted(
+        &self,
+        reader: &Request,
+        (node, backing): (NodeId, &Backing),
+        wanted: Wanted,
+    ) {
+        let (cache, home) = (self.cache.node(node), wanted.attr.ino);
+        let Ok(_flight) = self.flights.try_begin((node, home)) else { return };
+        let Ok(_) = self.settle_later(reader.asker, (node, home)).await else { return };
+        let (origin, stamp, file) = (reader.origin(), cache.stamp(), wanted.file.clone());
+        if wanted.attr.kind == FileKind::Directory {
+            let answer = backing.call_leased(&origin, whole(file)).await;
+            let Ok(listing) = &answer.result else { return };
+            let (directory, from_start) =
+                (Reached { home, file: &wanted.file }, Collecting::default());
+            let (now, leases) = (since_boot(), answer.leases);
+            cache.note_listing(now, stamp, directory, listing, leases, &mut Some(from_start));
+            answer.changed.iter().for_each(|attr| cache.note_changed(now, stamp, attr));
+        } else {
+            let (open, flags) = (backing.new_open(), OpenFlags::BRIEF);
+            let call = op::Open { file, open, access: Access::Read, flags, proof: None };
+            self.open_to_remember(&cache, backing, &origin, call).await;
+        }
+        self.cache.trim();
+    }
+}
