@@ -27,9 +27,6 @@ const MOST_CREDIT: usize = 64;
 /// Most that are fetched and not used yet, for a [`PAUSE`] after the home has recalled such a one: it may have no room for more.
 const SHORT_LEAD: usize = 64;
 
-/// While so many of a kind are fetched and not used yet, none are in directories that the reader has not come to: he may never.
-const FAR_LEAD: usize = 128;
-
 /// A sweep is over when nothing has shown it for so long.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -170,9 +167,9 @@ impl NodeCache {
         self.inner.lock().sweep.spend(kind, files);
     }
 
-    /// Whether more of this kind may be fetched in directories that the reader has not come to.
-    pub(in crate::fs) fn may_lead_on(&self, kind: FileKind) -> bool {
-        self.inner.lock().sweep.fetched(kind).len() < FAR_LEAD
+    /// How many of a kind were fetched ahead and are not used yet.
+    pub(in crate::fs) fn lead(&self, kind: FileKind) -> usize {
+        self.inner.lock().sweep.fetched(kind).len()
     }
 
     /// Something is used in a directory. Whether that began in another one of its parent.

@@ -27,6 +27,16 @@ const LONGEST_TRAIL: usize = 64;
 /// would be searched again and again.
 const PATIENCE: (usize, usize) = (8, 256);
 
+/// While so many of a kind are fetched and not used yet, none are in directories that the reader has not come to: he may never.
+const FAR_LEAD: usize = 128;
+
+/// The same for the directories beside his.
+const WIDE_LEAD: usize = 384;
+
+/// Most bytes of a directory that is fetched though it is not in his own: one block of ext4. A whole lead of larger ones has more
+/// files than are remembered, and would push out itself.
+const FAR_DIRECTORY: u64 = 4_096;
+
 /// One that is being made.
 pub(super) struct Choice<'a> {
     pub(super) reader: &'a Request,
@@ -67,9 +77,11 @@ impl Choice<'_> {
         let own = self.enter(&mut trail.visits, (file, home), Some(self.used.ino));
         if own.is_none_or(|entries| self.consider(home, &entries, &mut wanted, &mut entries.len()))
         {
-            if self.cache.may_lead_on(kind) {
+            let lead = self.cache.lead(kind);
+            if lead < FAR_LEAD {
                 self.follow(&mut trail, &mut wanted);
             } else if let (Some((file, parent)), FileKind::Directory) = (parent, kind)
+                && lead < WIDE_LEAD
                 && let Some(entries) = self.listing(&file, parent)
             {
                 // He takes them in another order than they are listed in.
@@ -152,7 +164,10 @@ impl Choice<'_> {
             if entry.kind != self.used.kind {
                 continue;
             }
-            match self.find(home, entry).filter(|(file, attr)| self.is_worth_fetching(file, attr)) {
+            match self
+                .find(home, entry)
+                .filter(|(file, attr)| self.is_worth_fetching(home, file, attr))
+            {
                 Some((file, attr)) => wanted.push(Wanted { file, attr, _room: room }),
                 None => *patience -= 1,
             }
@@ -161,14 +176,15 @@ impl Choice<'_> {
         cursor.left == 0
     }
 
-    fn is_worth_fetching(&self, file: &FileId, attr: &Attr) -> bool {
+    fn is_worth_fetching(&self, parent: InodeNo, file: &FileId, attr: &Attr) -> bool {
         let cache = self.cache;
         if !self.may_read(attr) {
             return false;
         }
         if attr.kind == FileKind::Directory {
+            let largest = if parent == self.used.ino { SMALL_DIRECTORY } else { FAR_DIRECTORY };
             return cache.has(features::LISTS)
-                && attr.size <= SMALL_DIRECTORY
+                && attr.size <= largest
                 && attr.ino != self.used.ino
                 && self.listing(file, attr.ino).is_none();
         }
