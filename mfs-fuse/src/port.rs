@@ -418,6 +418,7 @@ impl Port {
         reply: impl Reply<Opened>,
     ) {
         if let Some(opened) = self.known_open(asker, ino, access, flags) {
+            self.fs.tell_access(opened.fh).into_iter().for_each(|report| self.begin(report));
             return self.answer_open("open", (asker, opened.fh), reply, opened);
         }
         let work = move |fs: Arc<MountedFs>| async move {
@@ -426,6 +427,7 @@ impl Port {
             let opened = fs.unless_missed(asker, ino, open.await);
             if let Ok(opened) = &opened {
                 fs.has_opened(asker);
+                fs.tell_access(opened.fh).into_iter().for_each(eager::spawn);
                 fs.prefetch(asker, opened.fh).into_iter().for_each(eager::spawn);
             }
             opened

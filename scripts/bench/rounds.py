@@ -17,6 +17,8 @@ from stage import MOUNT_AGAIN
 FILES_BEFORE = {"huge": 400_000, "listed": 80_000, "busy": 1000}
 # File systems that it finds mounted there.
 MOUNTS_BEFORE = {"mounts": 1000}
+# Groups for which the home keeps times of access as most do (relatime), and before each round no file was read for long.
+UNREAD = {"unread"}
 
 
 def each(command):
@@ -117,6 +119,17 @@ def sweep(directory, inputs):
     cool(directory)
     for row in ["cat 10,000 files, client cold", "cat them again"]:
         yield row, timed(f"find {directory} -type f -print0 | xargs -0 cat >/dev/null")
+
+
+def unread(directory, inputs):
+    """Times of access are due. A reading ends that, so each row has a tree of its own."""
+    for tree, command in enumerate(["grep -rc . .", "tar c .", "tar c --atime-preserve=system .", "tar c --atime-preserve=replace ."]):
+        if not os.path.isdir(top := f"{directory}/{tree}"):
+            run(f"for d in $(seq 50); do mkdir -p {top}/$d && {inputs}/loops create {top}/$d 40 4096 1 600; done", 180)
+        cool(directory)
+        yield f"{command.rstrip(' .')}, one of 2,000 unread files, client cold", timed(f"cd {top} && {command} | cksum") / 2000
+        if tree == 0:
+            yield "ls -lR of it after that", timed(["ls", "-lR", top]) / 2000
 
 
 def crowd(directory, inputs):
@@ -353,7 +366,7 @@ def mounts(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout}
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -147,6 +147,9 @@ impl Export {
             }
             Operation::Sync(op) => Outcome::Done(find(op.open)?.sync(op.data_only)?),
             Operation::SyncDir(op) => Outcome::Done(self.sync_dir(&op.file, op.data_only)?),
+            Operation::NoteAccess(op) => {
+                Outcome::Times(self.note_access(caller, &op.files, opens.tenant()))
+            }
             Operation::ReadDir(op) => {
                 let open = match &op.directory {
                     Directory::Open(open) => find(*open)?,

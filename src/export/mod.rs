@@ -25,6 +25,7 @@ use crate::types::op::{Entry, MAX_IO};
 use crate::types::{Caller, Capabilities, Errno, ExportId, FileId, NodeId};
 
 mod abilities;
+mod access;
 mod aftermath;
 mod anchor;
 mod apart;

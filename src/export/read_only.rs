@@ -34,6 +34,7 @@ pub(super) fn admit(operation: &Operation) -> Result<(), Errno> {
         | Operation::Sync(_)
         | Operation::ReadDir(_)
         | Operation::SyncDir(_)
+        | Operation::NoteAccess(_)
         | Operation::StatFsOf(_)
         | Operation::GetXattr(_)
         | Operation::ListXattr(_)

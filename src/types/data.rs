@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::op::Write;
-use super::{DataVersion, Errno, FileId, OpenId, SetAttr};
+use super::{DataVersion, Errno, FileId, OpenId, SetAttr, Timestamp};
 
 /// Bytes of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +24,15 @@ pub struct Piece {
     pub offset: u64,
     /// The bytes.
     pub data: Bytes,
+}
+
+/// A file that a client has read from its own memory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Accessed {
+    /// The file.
+    pub file: FileId,
+    /// When it had been changed last.
+    pub ctime: Timestamp,
 }
 
 /// What a program has done to a new file before its home was asked to make it.
@@ -61,6 +70,13 @@ pub enum Directory {
     Open(OpenId),
     /// One that is opened for this listing alone, as the caller.
     File(FileId),
+}
+
+// === impl Accessed ===
+
+impl Accessed {
+    /// Most of one message.
+    pub const MOST: usize = 128;
 }
 
 // === impl Contents ===

@@ -43,6 +43,8 @@ bitflags! {
         const BRIEF = 1 << 10;
         /// It is likely to be read to its end: a file of up to [`MAX_WHOLE`](crate::wire::MAX_WHOLE) bytes counts as a small one.
         const WHOLE = 1 << 11;
+        /// No program has asked for it yet: what goes with the answer leaves its time of access as it is.
+        const AHEAD = 1 << 12;
     }
 }
 
@@ -157,6 +159,9 @@ impl OpenFlags {
     /// asking, whichever of them it says.
     pub const HARMLESS: Self =
         Self::NONBLOCK.union(Self::SYNC).union(Self::DSYNC).union(Self::NOATIME);
+
+    /// Flags that concern the answer to an opening, and not the open.
+    pub const HINTS: Self = Self::BRIEF.union(Self::WHOLE).union(Self::AHEAD);
 
     /// Flags with which writes go out at once: they are to be on the disk, or go to wherever the end is by then.
     pub const AT_ONCE: Self = Self::APPEND.union(Self::SYNC).union(Self::DSYNC).union(Self::DIRECT);

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use super::data::{Contents, Directory, Piece, ReadData, Written};
+pub use super::data::{Accessed, Contents, Directory, Piece, ReadData, Written};
 pub use super::listing::{DirEntry, Listing};
 pub use super::lock::{HeldLock, LockFamily, LockHolder, LockKind, LockRange, TakenLock, Taking};
 use super::{
     Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, LockOwner,
     OpenFlags, OpenId, OpenProof, RenameFlags, SeekWhence, SetAttr, SetXattrMode, StatFs,
-    XattrName,
+    Timestamp, XattrName,
 };
 
 /// Most bytes of one read or write, a mebibyte and a page: large enough that the cost of a message does not
@@ -140,6 +140,8 @@ pub enum Outcome {
     Copied(u64),
     /// A lock in the way, or none.
     Lock(HeldLock),
+    /// Times of access.
+    Times(Vec<Timestamp>),
 }
 
 operations! {
@@ -369,6 +371,12 @@ operations! {
         data_only: bool,
     } -> Done(());
 
+    /// Gives files the times of access that a reading would, unless they have changed. Class: none. May be repeated.
+    NoteAccess {
+        /// At most [`Accessed::MOST`].
+        files: Vec<Accessed>,
+    } -> Times(Vec<Timestamp>);
+
     /// Lists a directory from a cookie on. Class: read. May be repeated.
     ReadDir {
         /// What is listed.
@@ -534,6 +542,7 @@ impl Operation {
             | Self::Release(_)
             | Self::Sync(_)
             | Self::SyncDir(_)
+            | Self::NoteAccess(_)
             | Self::ReadDir(_)
             | Self::StatFsOf(_)
             | Self::CheckAccess(_)

@@ -151,6 +151,8 @@ pub mod features {
     pub const UNDEFERRED: u64 = 1 << 17;
     /// The client opens files with `WHOLE`.
     pub const WHOLE: u64 = 1 << 18;
+    /// The client opens files with `AHEAD`, and says when they are read.
+    pub const ACCESSES: u64 = 1 << 19;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -165,7 +167,8 @@ pub mod features {
         | SETS
         | LISTS
         | SYNCS
-        | WHOLE;
+        | WHOLE
+        | ACCESSES;
 }
 
 // === impl Versions ===

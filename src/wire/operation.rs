@@ -8,7 +8,7 @@ use mfs_proto::v1::request::Body;
 
 use super::error::{Malformed, Problem, Undecodable};
 use super::outcome::{MAX_XATTR, decode_target};
-use super::{field, value};
+use super::{access, field, value};
 use crate::types::op::{self, LockHolder, Operation};
 use crate::types::{FileId, FileKind, FileName, LockOwner, OpenFlags, OpenId, SetAttr};
 
@@ -157,6 +157,7 @@ impl From<Operation> for Body {
             Operation::SyncDir(o) => {
                 Self::SyncDir(v1::SyncDir { file: raw_file(&o.file), data_only: o.data_only })
             }
+            Operation::NoteAccess(o) => Self::NoteAccess(access::encode_note(o)),
             Operation::StatFsOf(o) => Self::StatFsOf(v1::StatFsOf { file: raw_file(&o.file) }),
             Operation::CheckAccess(o) => {
                 Self::CheckAccess(v1::CheckAccess { file: raw_file(&o.file), mode: o.mode.bits() })
@@ -308,6 +309,7 @@ impl TryFrom<Body> for Operation {
                 let file = field::file("sync_dir.file", &o.file)?;
                 op::SyncDir { file, data_only: o.data_only }.into()
             }
+            Body::NoteAccess(o) => access::decode_note(o)?.into(),
             Body::StatFsOf(o) => {
                 op::StatFsOf { file: field::file("stat_fs_of.file", &o.file)? }.into()
             }

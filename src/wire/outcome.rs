@@ -5,7 +5,7 @@ use mfs_proto::v1;
 use mfs_proto::v1::reply::Body;
 
 use super::error::{Malformed, Problem, Undecodable};
-use super::field;
+use super::{access, field};
 use crate::types::XattrName;
 use crate::types::op::{Outcome, ReadData};
 
@@ -36,6 +36,7 @@ impl From<Outcome> for Body {
             Outcome::Offset(offset) => Self::Offset(offset),
             Outcome::Copied(bytes) => Self::Copied(bytes),
             Outcome::Lock(lock) => Self::Lock(lock.into()),
+            Outcome::Times(times) => Self::Times(access::encode_times(times)),
         }
     }
 }
@@ -68,6 +69,7 @@ impl TryFrom<Body> for Outcome {
             Body::Offset(offset) => Self::Offset(offset),
             Body::Copied(bytes) => Self::Copied(bytes),
             Body::Lock(lock) => Self::Lock(lock.try_into()?),
+            Body::Times(times) => Self::Times(access::decode_times(times)?),
         })
     }
 }

@@ -1,13 +1,110 @@
 //! Readings of another node's files: what they do to the time of access, and what they cost where they do nothing to it.
 
+use std::time::Duration;
+
+use mfs_tests::eventually;
+
 use super::messages::Quiet;
 use super::stage::{Two, cases};
+use super::sweeps::{PREFETCHES, at_home};
 
 cases! {
     REMOTE:
+        what_is_fetched_ahead_gets_a_new_time_when_it_is_read_and_only_then,
+        backups_that_keep_the_times_find_files_fetched_ahead,
+        a_remembered_file_gets_a_new_time_when_its_old_one_is_due,
+        own_files_stay_remembered_with_their_new_times,
         where_the_time_is_not_kept_nobody_asks_for_it_until_it_is,
         small_readings_of_what_is_in_memory_wake_no_thread_of_the_home,
         a_length_that_was_written_here_is_told_by_one_request;
+}
+
+const TIMES: &str = "stat -c '%x %z' disk/*";
+
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Files in `disk`, which has `relatime`, that nobody has read for long.
+struct Unread<'t, 's>(&'t Two<'s>);
+
+impl<'t, 's> Unread<'t, 's> {
+    /// Named as by bash(1); they belong to the user 1001.
+    fn make(two: &'t Two<'s>, files: &str) -> Self {
+        at_home(two, "mkdir disk && mount -t tmpfs -o relatime disk disk");
+        let make = format!("mkdir -p $(dirname {files}) && for f in {files}; do echo $f >$f; done");
+        at_home(
+            two,
+            &format!(
+                "cd disk && bash -c '{make} && chown 1001 {files} && touch -a -d @1000 {files}'"
+            ),
+        );
+        Self(two)
+    }
+
+    /// Waits until a mount shows the times that their home does.
+    fn are_shown_by(&self, quiet: &Quiet<'_>) {
+        eventually("the same times", PATIENCE, || quiet.run(TIMES) == at_home(self.0, TIMES));
+    }
+
+    /// Waits until these have a new time at their home, and no others; one in each line.
+    fn are_read(&self, files: &str) {
+        let find = "cd disk && find * -type f -newerat @1000 | sort";
+        eventually(&format!("new times of {files}"), PATIENCE, || at_home(self.0, find) == files);
+    }
+}
+
+impl Drop for Unread<'_, '_> {
+    fn drop(&mut self) {
+        let (home, directory) = self.0.home();
+        home.try_run(&format!("umount -l {}/disk", directory.display()));
+    }
+}
+
+fn what_is_fetched_ahead_gets_a_new_time_when_it_is_read_and_only_then(two: &Two<'_>) {
+    let (files, quiet) = (Unread::make(two, "{1..500}"), Quiet::mount(two));
+    let chosen = "cd disk && ls -U | head -n 300";
+    let line = format!("{chosen} | setpriv --reuid 1002 --regid 1002 --clear-groups xargs cat");
+    let [fetched, used] = quiet.raised_by(&line, PREFETCHES);
+    assert!(used > 100 && fetched > used, "{used} of {fetched} were used");
+    files.are_read(&at_home(two, &format!("{chosen} | sort")));
+    files.are_shown_by(&quiet);
+    let reports = quiet.counts("mfs_client_requests_sent_total")["NoteAccess"];
+    assert!(reports < used, "{reports} messages for {used} files");
+}
+
+/// tar(1) says O_NOATIME for `system`, and sets each time back for `replace`.
+fn backups_that_keep_the_times_find_files_fetched_ahead(two: &Two<'_>) {
+    let (files, quiet) = (Unread::make(two, "{system,replace}/{1..200}"), Quiet::mount(two));
+    for way in ["system", "replace"] {
+        let line = format!("tar c --atime-preserve={way} disk/{way} | cksum");
+        let [fetched, used] = quiet.raised_by(&line, PREFETCHES);
+        assert!(used > 50, "{way}: {used} of {fetched} were used");
+    }
+    // Whatever was to be told of the others comes before this.
+    quiet.run("cat disk/system/100");
+    files.are_read("system/100");
+}
+
+/// Else who cleans up by that time, as systemd-tmpfiles(8) does, would remove a file that is read every day.
+fn a_remembered_file_gets_a_new_time_when_its_old_one_is_due(two: &Two<'_>) {
+    let (files, quiet) = (Unread::make(two, "f"), Quiet::mount(two));
+    quiet.run("cat disk/f");
+    let set_back = format!("touch -h -a -d @1000 {}/disk/f", two.through("/mfs").display());
+    // The mount is not told of another's reading.
+    for another in ["true", "cat disk/f"] {
+        two.home().0.run(&set_back);
+        assert_eq!(quiet.run("sleep 1.2 && stat -c %X disk/f"), "1000");
+        at_home(two, another);
+        quiet.run("cat disk/f");
+        files.are_read("f");
+        files.are_shown_by(&quiet);
+    }
+}
+
+fn own_files_stay_remembered_with_their_new_times(two: &Two<'_>) {
+    let (_files, quiet) = (Unread::make(two, "{1..200}"), Quiet::mount_at(two.home().0, two));
+    quiet.run("ls -l disk && ls -l disk && cat disk/*");
+    let sent = quiet.sent_by(|| assert_eq!(quiet.run(TIMES), at_home(two, TIMES)));
+    assert!(!sent.contains_key("ReadDir"), "{sent:?}");
 }
 
 fn where_the_time_is_not_kept_nobody_asks_for_it_until_it_is(two: &Two<'_>) {

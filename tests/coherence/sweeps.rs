@@ -12,7 +12,6 @@ cases! {
     REMOTE:
         who_reads_file_after_file_finds_the_next_ones_there,
         what_was_fetched_ahead_is_as_new_as_its_file,
-        nothing_is_fetched_ahead_whose_time_of_access_would_tell,
         nothing_is_fetched_ahead_while_nothing_may_be_remembered,
         medium_files_come_with_their_opening_if_they_are_read_to_their_ends,
         who_lists_a_tree_finds_the_next_directories_there,
@@ -67,21 +66,6 @@ fn what_was_fetched_ahead_is_as_new_as_its_file(two: &Two<'_>) {
     assert!(fetched > used, "{used} of {fetched} were used");
     at_home(two, "for n in $(seq 400); do echo new 1<>$n; done");
     assert_eq!(quiet.run("cat * | sort -u"), "new");
-}
-
-fn nothing_is_fetched_ahead_whose_time_of_access_would_tell(two: &Two<'_>) {
-    let quiet = Quiet::mount(two);
-    let make = "for n in $(seq 400); do echo $n >disk/$n; done && touch -a -d @1000 disk/*";
-    at_home(two, &format!("mkdir disk && mount -t tmpfs -o relatime disk disk && {make}"));
-    quiet.run("cd disk && cat $(ls -U | head -n 200) >/dev/null");
-    let unread = at_home(two, "stat -c %X disk/* | grep -cx 1000");
-    // In the same file system others are fetched: else none would have been in any case.
-    let others = "for n in $(seq 400); do echo $n >$n; done && touch -a -d tomorrow *";
-    at_home(two, &format!("mkdir disk/others && cd disk/others && {others} && sleep 1.2"));
-    let [fetched, _] = quiet.raised_by("cd disk/others && cat $(ls -U) >/dev/null", PREFETCHES);
-    at_home(two, "umount -l disk");
-    assert_eq!(unread, "200");
-    assert!(fetched > 0);
 }
 
 /// As when the home has no descriptors left for leases: each file would be opened twice.

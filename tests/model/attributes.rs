@@ -1,6 +1,8 @@
 //! Times, sizes, and files that live on without a name.
 
-use mfs::types::op::{GetAttr, GetXattr, ReadLink, SetAttributes, SetXattr, StatFsOf, SyncDir};
+use mfs::types::op::{
+    Accessed, GetAttr, GetXattr, NoteAccess, ReadLink, SetAttributes, SetXattr, StatFsOf, SyncDir,
+};
 use mfs::types::{
     Access, Caller, Errno, FileId, OpenFlags, SetAttr, SetTime, SetXattrMode, Timestamp, XattrName,
 };
@@ -53,6 +55,34 @@ fn a_directory_is_synced_without_permission_and_nothing_else_is() {
     assert_eq!(sync(file), Err(Errno::NotDir));
     let unknown = FileId::from_bytes("unknown".into()).unwrap();
     assert_eq!(sync(unknown), Err(Errno::Stale), "it may be there, and is not synced");
+}
+
+#[test]
+fn an_access_is_noted_unless_it_is_forbidden_or_overtaken() {
+    needs_root();
+    let lab = Lab::new();
+    let set = |file: &FileId, set| lab.set(&Caller::root(), file, set).unwrap();
+    let files =
+        [("secret", 0o600), ("set", 0o644), ("written", 0o644), ("gone", 0o644), ("read", 0o644)]
+            .map(|(name, mode)| {
+                std::fs::write(lab.path(name), b"x").unwrap();
+                let file = lab.walk(name).unwrap().file;
+                let attr =
+                    set(&file, SetAttr { mode: Some(mode), atime: at(1, 0), ..SetAttr::default() });
+                Accessed { file, ctime: attr.ctime }
+            });
+    // Before Linux 6.13 times of files go by ticks.
+    mfs_tests::pause(std::time::Duration::from_millis(20));
+    set(&files[1].file, SetAttr { atime: at(2, 0), ..SetAttr::default() });
+    set(&files[2].file, SetAttr { mtime: at(2, 0), ..SetAttr::default() });
+    std::fs::remove_file(lab.path("gone")).unwrap();
+    let before = lab.walk("read").unwrap().attr;
+    let times = lab.call(&user(1001), NoteAccess { files: files.into() }).unwrap();
+    let [secret, set, written, read] =
+        ["secret", "set", "written", "read"].map(|name| lab.walk(name).unwrap().attr);
+    assert_eq!([secret, set, written].map(|attr| attr.atime.seconds), [1, 2, 1]);
+    assert_eq!((read.atime == before.atime, read.ctime), (read.noatime, before.ctime));
+    assert_eq!(times, [&[Timestamp::default(); 4][..], &[read.atime]].concat());
 }
 
 #[test]

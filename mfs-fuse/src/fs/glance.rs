@@ -226,15 +226,18 @@ impl MountedFs {
     }
 
     /// A descriptor of a file of this node is closed, through which it may have been read without the mount. What is remembered
-    /// stays if the time of access is seen to be the same, as it always is under `noatime` (mount(8)).
+    /// stays, with the time of access that is seen now.
     pub(super) fn note_own_access(&self, local: &Local, open: &OpenFile) {
-        let known = self.cache.node(open.node).attr_if_held(since_boot(), open.home);
-        let Some(known) = known.filter(is_due) else { return };
+        let cache = self.cache.node(open.node);
+        let Some(known) = cache.attr_if_held(since_boot(), open.home).filter(is_due) else {
+            return;
+        };
         let seen = self.id_of(open).and_then(|file| {
             local.glance(&Operation::GetAttr(op::GetAttr { file, open: open.number() }))
         });
-        if !matches!(seen, Some(Ok(Outcome::Attr(seen))) if seen.atime == known.atime) {
-            self.note_access(open);
+        match seen {
+            Some(Ok(Outcome::Attr(seen))) => cache.note_atime(&known, seen.atime),
+            _ => self.note_access(open),
         }
     }
 

@@ -66,7 +66,8 @@ impl MountedFs {
             let caller = (proven.ctime == attr.ctime).then(|| asker.caller())?;
             is_entitled(&attr, &caller, runs, cache.trusts(0)).then_some(caller)?
         };
-        let here = OpenedHere::new(file, asker, Some(attr)).with_proof(caller, proven);
+        let mut here = OpenedHere::new(file, asker, Some(attr)).with_proof(caller, proven);
+        here.keeps_atime = flags.contains(OpenFlags::NOATIME);
         let (fh, keeps) = self.open_here((node, home), ino, here)?;
         // What is asked back from now on concerns this open, too; what was before, it came too late for.
         let is_old = keeps == Keeps::Reads && !self.reads_unasked((node, home));

@@ -515,6 +515,7 @@ const fn concerns_others(operation: &Operation) -> bool {
         | Operation::Sync(_)
         | Operation::ReadDir(_)
         | Operation::SyncDir(_)
+        | Operation::NoteAccess(_)
         | Operation::StatFsOf(_)
         | Operation::CheckAccess(_)
         | Operation::GetXattr(_)

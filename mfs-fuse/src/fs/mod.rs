@@ -10,6 +10,7 @@
 //! `KeptListings` comes before `InodeMap::inner` and the locks of `cache`.
 
 mod absent;
+mod accesses;
 mod acl;
 mod ahead;
 mod attributed;
@@ -94,6 +95,7 @@ use self::preloads::Preloads;
 use self::priming::Priming;
 pub use self::priming::PrimingPage;
 
+use self::accesses::Accesses;
 use self::ahead::Unfinished;
 use self::backing::{Backing, Origin};
 use self::backlog::Backlog;
@@ -141,6 +143,7 @@ pub struct MountedFs {
     flights: Flights,
     lock_waiters: LockWaiters,
     prefetches: Prefetches,
+    accesses: Accesses,
     preloads: Preloads,
     priming: Priming,
     kept_listings: KeptListings,
@@ -201,6 +204,11 @@ impl Request {
         self
     }
 
+    /// For a caller who does not wait for the answer, and may be gone before it is there.
+    fn unawaited(caller: Caller) -> Self {
+        Self { asker: Asker { uid: caller.uid, gid: caller.gid, tid: 0 }, caller }
+    }
+
     const fn origin(&self) -> Origin<'_> {
         Origin::of(self.asker, &self.caller)
     }
@@ -229,6 +237,7 @@ impl MountedFs {
             flights: Flights::default(),
             lock_waiters: LockWaiters::default(),
             prefetches: Prefetches::default(),
+            accesses: Accesses::default(),
             preloads: Preloads::default(),
             priming: Priming::default(),
             kept_listings: KeptListings::default(),
@@ -256,6 +265,7 @@ impl MountedFs {
     pub async fn release_all(self: &Arc<Self>) {
         self.write_all_kept().await;
         self.do_all_later().await;
+        self.accesses.settle_all().await;
         // A home that is back this moment gets what waits for it.
         let _ = tokio::time::timeout(LAST_CHANCE, self.backlog.settle_all()).await;
         let lost = self.backlog.end();
@@ -298,6 +308,7 @@ impl MountedFs {
         match self.subject(ino)? {
             Subject::File { node, file, home } => {
                 self.settle_later(origin.asker, (node, home)).await?;
+                self.accesses.settle((node, home)).await;
                 let file = self.current_id(origin, ino, file).await;
                 let backing = self.nodes.backing_of(node, &file)?;
                 Ok(Place { node, file, home, backing, is_root: false })

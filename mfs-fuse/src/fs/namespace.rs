@@ -340,6 +340,9 @@ impl MountedFs {
                 .map(|(_, file)| file)
                 .or_else(|| cache.believed_at(home, name))
         });
+        for file in [moved, other].into_iter().flatten() {
+            self.accesses.settle((source.node, file)).await;
+        }
         if let Some(other) = other {
             // A directory is replaced only if it is empty, after all that was answered there.
             self.settle_later(request.asker, (source.node, other)).await?;

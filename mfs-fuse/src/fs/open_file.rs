@@ -86,6 +86,8 @@ pub struct OpenedHere {
     pub asker: Asker,
     /// Its attributes at that time, if they were known.
     pub attr: Option<Attr>,
+    /// It was opened with O_NOATIME.
+    pub keeps_atime: bool,
     /// Of a file: that its opener was let open it before.
     proven: Option<Proven>,
     caller: OnceLock<Caller>,
@@ -98,7 +100,7 @@ impl OpenedHere {
     /// Opened just now.
     pub fn new(file: FileId, asker: Asker, attr: Option<Attr>) -> Self {
         let (caller, told) = (OnceLock::new(), Told::default());
-        Self { file, asker, attr, proven: None, caller, told }
+        Self { file, asker, attr, keeps_atime: false, proven: None, caller, told }
     }
 
     /// The same for this caller, who need not be asked for.

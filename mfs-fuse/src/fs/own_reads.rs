@@ -122,9 +122,9 @@ impl MountedFs {
         origin: &Origin<'_>,
         call: op::Open,
     ) {
-        let (stamp, open) = (cache.stamp(), call.open);
+        let (stamp, open, flags) = (cache.stamp(), call.open, call.flags);
         let answer = backing.call_leased(origin, call).await;
-        cache.note_open(since_boot(), stamp, (origin.caller.uid, OpenFlags::empty()), &answer);
+        cache.note_open(since_boot(), stamp, (origin.caller.uid, flags), &answer);
         if answer.result.is_ok_and(|opened| !opened.closed) {
             // Nobody hears of an error: it is gone either way.
             let _ = backing.call(origin, op::Release { open }).await;

@@ -220,6 +220,7 @@ impl<'a> Effects<'a> {
             | Operation::Release(_)
             | Operation::Sync(_)
             | Operation::SyncDir(_)
+            | Operation::NoteAccess(_)
             | Operation::StatFsOf(_)
             | Operation::CheckAccess(_)
             | Operation::GetLock(_)

@@ -273,6 +273,10 @@ impl Tree for ExportTree {
         open.read(0, most.max(1)).ok().map(|read| read.data)
     }
 
+    fn keep_atime(open: &OpenFile) -> bool {
+        open.keep_atime().is_ok()
+    }
+
     fn read_at_once(open: &OpenFile, offset: u64, size: u32) -> Option<ReadData> {
         open.read_at_once(offset, size)
     }

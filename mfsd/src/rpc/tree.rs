@@ -226,6 +226,11 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// The beginning of an open file, so many bytes at most; read as if its opener did.
     fn contents_of(open: &Self::Open, most: u32) -> Option<Bytes>;
 
+    /// Has readings through an open leave the time of access as it is. Whether they will.
+    fn keep_atime(_open: &Self::Open) -> bool {
+        false
+    }
+
     /// What a reading gives, if that takes no waiting.
     fn read_at_once(_open: &Self::Open, _offset: u64, _size: u32) -> Option<ReadData> {
         None

@@ -76,6 +76,7 @@ pub(crate) fn opens_of(operation: &Operation) -> impl Iterator<Item = OpenId> + 
         | Operation::Open(_)
         | Operation::Create(_)
         | Operation::SyncDir(_)
+        | Operation::NoteAccess(_)
         | Operation::StatFsOf(_)
         | Operation::CheckAccess(_)
         | Operation::GetXattr(_)

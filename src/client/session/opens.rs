@@ -210,10 +210,10 @@ impl Opens {
 
     /// The request that opens `open` again, and for whom; `None` if it is closed.
     ///
-    /// Without TRUNCATE and EXCLUSIVE, what they did is done, nor BRIEF and WHOLE: it is in use.
+    /// Without TRUNCATE and EXCLUSIVE, what they did is done, nor hints: it is in use.
     pub(super) fn reopening(&self, open: OpenId) -> Option<(Arc<Caller>, Operation)> {
         let o = self.table.get(&open)?;
-        let once = OpenFlags::TRUNCATE | OpenFlags::EXCLUSIVE | OpenFlags::BRIEF | OpenFlags::WHOLE;
+        let once = OpenFlags::TRUNCATE | OpenFlags::EXCLUSIVE | OpenFlags::HINTS;
         let flags = o.flags - once;
         let (file, proof) = (o.file.clone(), o.proof.clone());
         let again = Open { file, open, access: o.access, flags, proof };

@@ -250,6 +250,7 @@ impl Server {
             Operation::StatFsOf(_) => Outcome::StatFs(StatFs::default()),
             Operation::GetXattr(_) => Outcome::Value(Bytes::from_static(b"value")),
             Operation::ListXattr(_) => Outcome::Names(Vec::new()),
+            Operation::NoteAccess(_) => Outcome::Times(Vec::new()),
             Operation::Seek(o) => Outcome::Offset(o.offset),
             Operation::CopyRange(o) => Outcome::Copied(o.length),
             Operation::GetLock(o) => {

@@ -80,6 +80,7 @@ fn every_operation() -> Vec<Operation> {
         Release { open }.into(),
         Sync { open, data_only: false }.into(),
         SyncDir { file: parent.clone(), data_only: false }.into(),
+        NoteAccess { files: Vec::new() }.into(),
         ReadDir { directory: Directory::Open(open), cookie: 0, limit: 1, attributes: false }.into(),
         StatFsOf { file: parent.clone() }.into(),
         CheckAccess { file: parent.clone(), mode: AccessMode::READ }.into(),

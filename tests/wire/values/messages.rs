@@ -17,7 +17,7 @@ use proptest::sample::select;
 
 use super::{
     attr, caller, data, entry, epoch, ino, leases, listing, lock_kind, open, operation, proof,
-    range, request_id, session, stat_fs, target, version, xattr,
+    range, request_id, session, stat_fs, target, timestamp, version, xattr,
 };
 
 // === answers ===
@@ -48,6 +48,7 @@ fn outcome() -> impl Strategy<Value = Outcome> {
         vec(xattr(), 0..5).prop_map(Outcome::Names),
         any::<u64>().prop_map(Outcome::Offset),
         any::<u64>().prop_map(Outcome::Copied),
+        vec(timestamp(), 0..4).prop_map(Outcome::Times),
         lock,
     ]
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use mfs::types::op::{
-    CheckAccess, Contents, CopyRange, Create, Directory, Fallocate, Flush, GetAttr, GetLock,
-    GetXattr, Link, ListXattr, LockFamily, LockHolder, Lookup, MakeDir, MakeNode, MakeSymlink,
-    Open, Operation, Piece, Read, ReadDir, ReadLink, Release, RemoveDir, RemoveXattr, Rename, Seek,
-    SetAttributes, SetLock, SetXattr, StatFsOf, Sync, SyncDir, Taking, Unlink, Write,
+    Accessed, CheckAccess, Contents, CopyRange, Create, Directory, Fallocate, Flush, GetAttr,
+    GetLock, GetXattr, Link, ListXattr, LockFamily, LockHolder, Lookup, MakeDir, MakeNode,
+    MakeSymlink, NoteAccess, Open, Operation, Piece, Read, ReadDir, ReadLink, Release, RemoveDir,
+    RemoveXattr, Rename, Seek, SetAttributes, SetLock, SetXattr, StatFsOf, Sync, SyncDir, Taking,
+    Unlink, Write,
 };
 use mfs::types::{OpenFlags, ParkingToken, SeekWhence, SetAttr, SetXattrMode};
 use mfs::wire::MAX_IO;
@@ -17,7 +18,7 @@ use proptest::sample::select;
 
 use super::{
     access, access_mode, data, fallocate_mode, file, known, lock_kind, mode, name, node_kind, open,
-    open_flags, owner, proof, range, rename_flags, set_attr, target, version, xattr,
+    open_flags, owner, proof, range, rename_flags, set_attr, target, timestamp, version, xattr,
 };
 
 pub(crate) fn operation() -> impl Strategy<Value = Operation> {
@@ -79,6 +80,7 @@ fn attributes() -> impl Strategy<Value = Operation> {
         .into()),
         file().prop_map(|file| ReadLink { file }.into()),
         (file(), any::<bool>()).prop_map(|(file, data_only)| SyncDir { file, data_only }.into()),
+        vec(accessed(), 0..4).prop_map(|files| NoteAccess { files }.into()).boxed(),
         file().prop_map(|file| StatFsOf { file }.into()),
         (file(), access_mode()).prop_map(|(file, mode)| CheckAccess { file, mode }.into()),
         (file(), xattr()).prop_map(|(file, name)| GetXattr { file, name }.into()),
@@ -203,4 +205,8 @@ fn locks() -> impl Strategy<Value = Operation> {
             }
         ),
     ]
+}
+
+fn accessed() -> impl Strategy<Value = Accessed> {
+    (file(), timestamp()).prop_map(|(file, ctime)| Accessed { file, ctime })
 }

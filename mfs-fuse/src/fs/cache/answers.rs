@@ -11,6 +11,7 @@ use mfs::types::op::{Entry, Listing, Opened};
 use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, OpenFlags, XattrName, Xattrs};
 
 use super::deferred::KeptNames;
+use super::heard::Heard;
 use super::memory::{Memory, bare};
 use super::node::{Collecting, Inner, NodeCache, Reached};
 use super::proofs::Proven;
@@ -52,7 +53,13 @@ impl NodeCache {
         self.note(now, stamp, attr.ino, answer.leases & Leases::HANDLE, |memory| {
             memory.begin_contents(attr.ino, attr.size);
             memory.add_contents(attr.ino, 0, data, room);
+            if !flags.intersects(OpenFlags::AHEAD | OpenFlags::NOATIME)
+                && let Some(contents) = memory.contents(attr.ino)
+            {
+                contents.heard = Some(Heard { at: now, atime: attr.atime });
+            }
             if let Some(proof) = proof {
+                let flags = flags - OpenFlags::HINTS;
                 memory.add_proof(
                     attr.ino,
                     uid,

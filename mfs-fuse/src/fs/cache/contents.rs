@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use mfs::types::Errno;
 
+use super::heard::Heard;
 use super::pattern::{Extent, Pattern, Plan, STRETCH};
 
 /// About what a piece takes beside its bytes.
@@ -30,6 +31,8 @@ pub(super) struct Contents {
     pattern: Pattern,
     /// Bytes without a hole, up to the next one (`holes`).
     pub(super) dense: Range<u64>,
+    /// `None`: they have come without a change of the time of access.
+    pub(super) heard: Option<Heard>,
 }
 
 // === impl Contents ===
@@ -38,7 +41,7 @@ impl Contents {
     /// Of a file of so many bytes, of which nothing was read yet.
     pub(super) fn new(end: u64) -> Self {
         let (pieces, order, pattern) = Default::default();
-        Self { end, pieces, order, bytes: 0, pattern, dense: 0..0 }
+        Self { end, pieces, order, bytes: 0, pattern, dense: 0..0, heard: None }
     }
 
     /// About how many bytes they take.
@@ -117,7 +120,7 @@ impl Contents {
 
     /// Forgets all of it.
     pub(super) fn clear(&mut self) {
-        *self = Self::new(self.end);
+        *self = Self { heard: self.heard, ..Self::new(self.end) };
     }
 
     fn remove(&mut self, from: u64) {

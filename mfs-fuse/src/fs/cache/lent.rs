@@ -30,6 +30,11 @@ impl Lent {
         }
     }
 
+    /// The numbers under which it believes those of a file.
+    pub(super) fn of(&self, file: InodeNo) -> impl Iterator<Item = InodeNo> {
+        self.files.get(&file).into_iter().flatten().copied()
+    }
+
     /// The numbers of a file that the kernel is to be told of now.
     pub(super) fn take(&mut self, file: InodeNo) -> Numbers {
         if self.files.is_empty() {

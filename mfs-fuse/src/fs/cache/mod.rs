@@ -18,6 +18,7 @@ mod directory;
 mod entries;
 mod followed;
 mod handles;
+mod heard;
 mod holes;
 mod idle;
 mod lent;

@@ -51,13 +51,16 @@ impl Proofs {
     }
 
     /// A user was let open it. One that says `NONBLOCK` may be refused the next time, because of another's
-    /// lease, so the others are kept in its place.
+    /// lease, so the others are kept in its place; unless it alone shows that he may say `NOATIME`.
     pub(super) fn add(&mut self, uid: u32, proven: Proven) {
         let waits = |proven: &Proven| !proven.flags.contains(OpenFlags::NONBLOCK);
         let runs = proven.runs();
+        let shows_as_much = |known: &Proven| {
+            known.ctime == proven.ctime && known.flags.contains(proven.flags & OpenFlags::NOATIME)
+        };
         if self
             .of(uid, runs)
-            .is_some_and(|known| known.ctime == proven.ctime && waits(known) && !waits(&proven))
+            .is_some_and(|known| shows_as_much(known) && waits(known) && !waits(&proven))
         {
             return;
         }
@@ -78,6 +81,16 @@ mod tests {
     fn proven(flags: OpenFlags) -> Proven {
         let proof = OpenProof::from_bytes(Bytes::from_static(b"proof")).unwrap();
         Proven { flags, proof, ctime: Timestamp::default() }
+    }
+
+    /// Else tar(1) would ask twice for each file that cat(1) has read.
+    #[test]
+    fn one_that_keeps_the_time_of_access_is_taken_though_it_does_not_wait() {
+        let (mut proofs, backup) =
+            (Proofs::default(), proven(OpenFlags::NONBLOCK | OpenFlags::NOATIME));
+        proofs.add(7, proven(OpenFlags::empty()));
+        proofs.add(7, backup.clone());
+        assert_eq!(proofs.of(7, false), Some(&backup));
     }
 
     #[test]

@@ -23,7 +23,7 @@ const MOST_STEPS: usize = 16;
 /// Most directories of a trail. Who jumps about adds one each time, and never comes back to the first.
 const LONGEST_TRAIL: usize = 64;
 
-/// How much patience a trail gains by each choice, and has at most. Else a tree of which nothing may be fetched, as under `relatime`,
+/// How much patience a trail gains by each choice, and has at most. Else a tree of which nothing may be fetched, as one of large files,
 /// would be searched again and again.
 const PATIENCE: (usize, usize) = (8, 256);
 
@@ -188,7 +188,8 @@ impl Choice<'_> {
                 && attr.ino != self.used.ino
                 && self.listing(file, attr.ino).is_none();
         }
-        cache.opens_briefly(attr) && !is_due(attr) && cache.reading(self.now, attr.ino).is_none()
+        let keeps_atime = cache.has(features::ACCESSES) || !is_due(attr);
+        cache.opens_briefly(attr) && keeps_atime && cache.reading(self.now, attr.ino).is_none()
     }
 
     /// A directory he must be allowed to search, too.

@@ -2,8 +2,8 @@
 //! next (`choice`). Many are asked for together, by the messages that he would have caused one after the other; what comes is
 //! remembered as if he had.
 //!
-//! Only what he is known to be allowed to read (`rights`), and no file whose time of access would tell that it was read. Of the own node
-//! (dfsa=1) directories alone: no file of it is ever missed.
+//! Only what he is known to be allowed to read (`rights`). A file keeps its time of access until he does read it (`accesses`). Of the own
+//! node (dfsa=1) directories alone: no file of it is ever missed.
 
 mod choice;
 
@@ -12,12 +12,14 @@ use std::sync::Arc;
 use mfs::clock::since_boot;
 use mfs::eager;
 use mfs::types::{Access, Caller, FileKind, InodeNo, NodeId, OpenFlags, op};
+use mfs::wire::features;
 use tokio::sync::Semaphore;
 
 use self::choice::{Choice, Wanted};
 use super::backing::Backing;
 use super::cache::{Collecting, Reached};
 use super::handle_map::{Fh, Opener};
+use super::io::is_due;
 use super::listing::whole;
 use super::process::Asker;
 use super::{MountedFs, Request};
@@ -50,12 +52,14 @@ impl MountedFs {
         let handle = self.handles.find(fh)?;
         let open =
             handle.as_open().filter(|open| self.cache.node(open.node).is_unused(open.home))?;
-        // Who has opened a directory here was not looked at, and may be gone by now.
-        let caller = match &open.opener {
-            Opener::Here(here) if here.is_directory() => asker.caller(),
-            Opener::Here(_) | Opener::AtHome(..) => open.caller().clone(),
+        let reader = match &open.opener {
+            // Who has opened a directory here was not looked at, and may be gone by now.
+            Opener::Here(here) if here.is_directory() => (asker.caller(), OpenFlags::empty()),
+            // A backup: it can use only what was opened the same way, which takes its privileges.
+            Opener::Here(here) if here.keeps_atime => (asker.caller(), OpenFlags::NOATIME),
+            Opener::Here(_) | Opener::AtHome(..) => (open.caller().clone(), OpenFlags::empty()),
         };
-        Some(self.batch_for(caller, open.ino, (open.node, open.home)))
+        Some(self.batch_for(reader, open.ino, (open.node, open.home)))
     }
 
     /// The same for who has looked up a name in a directory, as git(1) does without listing any (`cache::walk`).
@@ -66,25 +70,24 @@ impl MountedFs {
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let (node, home) = self.home_of(directory)?;
         let is_first = self.cache.node(node).is_unused(home);
-        is_first.then(|| self.batch_for(asker.caller(), directory, (node, home)))
+        is_first
+            .then(|| self.batch_for((asker.caller(), OpenFlags::empty()), directory, (node, home)))
     }
 
     fn batch_for(
         self: &Arc<Self>,
-        caller: Caller,
+        (caller, flags): (Caller, OpenFlags),
         ino: InodeNo,
         key: (NodeId, InodeNo),
     ) -> impl Future<Output = ()> + Send + use<> {
-        // He is not waited for, and may be gone before it is there.
-        let reader = Request { asker: Asker { uid: caller.uid, gid: caller.gid, tid: 0 }, caller };
-        let fs = Arc::clone(self);
+        let (fs, reader) = (Arc::clone(self), Request::unawaited(caller));
         // All of a batch go out together.
-        async move { eager::at_once(|| fs.begin_batch(&reader, ino, key)) }
+        async move { eager::at_once(|| fs.begin_batch((&reader, flags), ino, key)) }
     }
 
     fn begin_batch(
         self: &Arc<Self>,
-        reader: &Request,
+        (reader, flags): (&Request, OpenFlags),
         ino: InodeNo,
         (node, home): (NodeId, InodeNo),
     ) {
@@ -114,14 +117,16 @@ impl MountedFs {
         cache.note_prefetched(used.kind, &numbers);
         for wanted in wanted {
             let (fs, reader, backing) = (Arc::clone(self), reader.clone(), backing.clone());
-            eager::spawn(async move { fs.fetch_wanted(&reader, (node, &backing), wanted).await });
+            eager::spawn(async move {
+                fs.fetch_wanted((&reader, flags), (node, &backing), wanted).await
+            });
         }
     }
 
     /// Without effect if it fails: then who wants it asks for it.
     async fn fetch_wanted(
         &self,
-        reader: &Request,
+        (reader, flags): (&Request, OpenFlags),
         (node, backing): (NodeId, &Backing),
         wanted: Wanted,
     ) {
@@ -138,7 +143,8 @@ impl MountedFs {
             cache.note_listing(now, stamp, directory, listing, leases, &mut Some(from_start));
             answer.changed.iter().for_each(|attr| cache.note_changed(now, stamp, attr));
         } else {
-            let (open, flags) = (backing.new_open(), OpenFlags::BRIEF);
+            let (open, mut flags) = (backing.new_open(), flags | OpenFlags::BRIEF);
+            flags.set(OpenFlags::AHEAD, cache.has(features::ACCESSES) && is_due(&wanted.attr));
             let call = op::Open { file, open, access: Access::Read, flags, proof: None };
             self.open_to_remember(&cache, backing, &origin, call).await;
         }

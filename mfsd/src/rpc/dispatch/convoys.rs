@@ -129,7 +129,7 @@ impl<T: Tree> Job<T> {
 
     fn only_fetches(&self) -> bool {
         let is_fetch = match &self.operation {
-            Operation::Open(_) if self.hints == OpenFlags::BRIEF => {
+            Operation::Open(_) if self.hints - OpenFlags::AHEAD == OpenFlags::BRIEF => {
                 self.effects().opens_to_read.is_some()
             }
             Operation::ReadDir(ReadDir { directory: Directory::File(_), .. }) => true,

@@ -101,7 +101,7 @@ pub(super) struct Job<T: Tree> {
     fill: Option<InodeNo>,
     /// It opens a file for writing.
     intent: Option<WriteIntent<T>>,
-    /// Of the flags of an open, those that concern its answer: BRIEF and WHOLE.
+    /// Of the flags of an open, those that concern its answer.
     hints: OpenFlags,
     /// Other writes wait for it.
     head: Option<Head<T>>,
@@ -145,7 +145,7 @@ impl<T: Tree> Dispatch<T> {
         let mut hints = OpenFlags::empty();
         if let Operation::Open(open) = &mut operation {
             self.admit_leased(session, &caller, open);
-            hints = open.flags & (OpenFlags::BRIEF | OpenFlags::WHOLE);
+            hints = open.flags & OpenFlags::HINTS;
             open.flags -= hints;
         }
         let job = Job {
