@@ -9,15 +9,16 @@ cases! {
         directories_that_lie_side_by_side_are_listed_ahead,
         so_are_those_of_who_goes_by_names,
         but_not_for_one_name_in_each,
+        nor_are_large_ones,
         the_first_file_of_a_directory_is_fetched_ahead_too,
         what_was_fetched_in_directories_further_on_is_as_new_as_they,
         who_reads_one_directory_has_nothing_fetched_beside_it_and_little_below;
 }
 
-/// Files, named as by bash(1), whose times of access reading would not change (`relatime`, mount(8)).
+/// Files, named as by bash(1).
 fn given(two: &Two<'_>, files: &str) {
     let make = format!("mkdir -p $(dirname {files}) && for f in {files}; do echo old >$f; done");
-    at_home(two, &format!("bash -c '{make} && touch -a -d tomorrow {files}'"));
+    at_home(two, &format!("bash -c '{make}'"));
 }
 
 /// Through another node and through the own, so many are found there at least.
@@ -42,6 +43,17 @@ fn but_not_for_one_name_in_each(two: &Two<'_>) {
     given(two, "{1..150}/{1..4}");
     let line = "bash -c 'stat -c %s {1..150}/1'";
     assert_eq!(Quiet::mount(two).raised_by(line, PREFETCHES), [0, 0]);
+}
+
+/// A lead of them would have more files than are remembered. That a directory was listed shows in its time of access.
+fn nor_are_large_ones(two: &Two<'_>) {
+    at_home(two, "mkdir disk && mount -t tmpfs -o relatime disk disk");
+    given(two, "disk/{1..150}/f disk/small/f disk/large/{1..300}");
+    at_home(two, "touch -a -d @1000 disk/small disk/large");
+    Quiet::mount(two).run("ls -l disk/[0-9]*");
+    let listed =
+        at_home(two, "find disk/small disk/large -maxdepth 0 -newerat @1000; umount -l disk");
+    assert_eq!(listed, "disk/small");
 }
 
 fn the_first_file_of_a_directory_is_fetched_ahead_too(two: &Two<'_>) {
