@@ -1,6 +1,7 @@
 //! Where cases are played: one laboratory, pairs of observers of one tree, two actors at a time.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Barrier, OnceLock};
 
 use mfs::sync::{Mutex, RwLock};
@@ -57,8 +58,10 @@ pub(super) enum Pair {
 #[derive(Debug, Default)]
 pub(super) struct Stage {
     usual: OnceLock<Set>,
-    /// Of its own for the cases that play alone, so that the others need not wait for them.
-    alone: OnceLock<Set>,
+    /// Of their own for the cases that play alone, so that the others need not wait for them.
+    /// Two of them, by turns: such cases mostly wait, and one after the other they would take longer than all the rest.
+    alone: [OnceLock<Set>; 2],
+    played_alone: AtomicUsize,
     mfs_only: OnceLock<Set>,
     strict: OnceLock<Set>,
     stacked: OnceLock<Set>,
@@ -164,8 +167,8 @@ impl Pair {
 impl Stage {
     /// Prints what daemons and mounts have warned of: a case may fail for what another one has caused.
     pub(super) fn print_warnings(&self) {
-        let sets = [&self.usual, &self.alone, &self.mfs_only, &self.strict, &self.stacked];
-        for set in sets.into_iter().filter_map(OnceLock::get) {
+        let sets = [&self.usual, &self.mfs_only, &self.strict, &self.stacked];
+        for set in sets.into_iter().chain(&self.alone).filter_map(OnceLock::get) {
             for node in (1..=3).map(|number| set.cluster.node(number)) {
                 let line =
                     "grep -E 'WARN|ERROR' /run/mfs/mfsd.log /run/mfs/mfs-fuse.log | tail -n 20";
@@ -195,7 +198,10 @@ impl Stage {
                 cluster.node(3).run("umount -l /data && test $(stat -f -c %T /data) = overlayfs");
                 Set::of(cluster)
             }),
-            _ if alone => self.alone.get_or_init(|| Set::of(nodes.up())),
+            _ if alone => {
+                let turn = self.played_alone.fetch_add(1, Ordering::Relaxed);
+                self.alone[turn % self.alone.len()].get_or_init(|| Set::of(nodes.up()))
+            }
             _ => self.usual.get_or_init(|| Set::of(nodes.up())),
         };
         let _alone = alone.then(|| set.playing.write());
@@ -275,6 +281,11 @@ impl<'s> Two<'s> {
     /// The one whose changes of names nobody sees late: for what a case begins with.
     pub(super) fn maker(&self) -> &Actor {
         if self.b.late == Late::All { &self.b } else { &self.a }
+    }
+
+    /// One that is not on the home.
+    pub(super) fn remote(&self) -> &Actor {
+        if self.sides[0].node == 3 { &self.b } else { &self.a }
     }
 
     /// The one that sees nothing late.
