@@ -210,7 +210,8 @@ fn what_is_copied_within_the_kernel_is_new(two: &Two<'_>) {
 }
 
 fn what_is_sent_is_new(two: &Two<'_>) {
-    two.given("f", &[b'a'; 2 * PAGE]);
+    // Not by the home's direct mount: that has it open for writing until its kernel says RELEASE, which close(2) does not wait for.
+    two.remote().put("f", &[b'a'; 2 * PAGE]).unwrap();
     let reader = two.b.open("f", O_RDONLY).unwrap();
     assert!(two.b.sent(reader, 2 * PAGE).unwrap() == [b'a'; 2 * PAGE]);
     let writer = two.a.open("f", O_WRONLY).unwrap();
