@@ -186,7 +186,7 @@ def write(found):
     lines = ["# How fast files are", "",
         f"Written by `scripts/bench-files` (part of `make bench`), as it came out: {found['origin']}, on {found['date']}; {found['machine']}; "
         f"load {found['loads'][0]:.1f} at the beginning, {found['loads'][1]:.1f} at the end; each figure rests on {'one run' if once else f'{figures.runs()} runs'}, in which all file systems take turns.", "",
-        "All have their files in ext4 in memory, which for the local and the other file systems is one that mfsd does not watch; server and client are two nodes of a laboratory on this machine. "
+        "All have their files in ext4 in memory (`noatime`), which for the local and the other file systems is one that mfsd does not watch; server and client are two nodes of a laboratory on this machine. "
         "Times are relative to the local file system in the same run: 1 is as fast, "
         "2 takes twice as long. *Cold* is without any caches, *client cold* with a client that was just mounted and a server that remembers; what it is compared with is the local file system at its warmest.", "",
         *(f"* **{label}**: {title}" for label, title in found["columns"].items()), "",
