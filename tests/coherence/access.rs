@@ -11,6 +11,7 @@ use super::sweeps::{PREFETCHES, at_home};
 cases! {
     REMOTE:
         what_is_fetched_ahead_gets_a_new_time_when_it_is_read_and_only_then,
+        a_change_right_after_a_reading_comes_after_its_new_time,
         backups_that_keep_the_times_find_files_fetched_ahead,
         a_remembered_file_gets_a_new_time_when_its_old_one_is_due,
         own_files_stay_remembered_with_their_new_times,
@@ -71,11 +72,25 @@ fn what_is_fetched_ahead_gets_a_new_time_when_it_is_read_and_only_then(two: &Two
     assert!(reports < used, "{reports} messages for {used} files");
 }
 
+/// If the change came first, the home would pass over the file.
+fn a_change_right_after_a_reading_comes_after_its_new_time(two: &Two<'_>) {
+    let (_files, quiet) = (Unread::make(two, "{chmod,rename}/{1..150}"), Quiet::mount(two));
+    let unread = [("chmod", "0o664"), ("rename", "'../' + f")].map(|(change, to)| {
+        let program =
+            format!("import os\nfor f in os.listdir(): open(f).read(); os.{change}(f, {to})");
+        let line = format!("cd disk/{change} && python3 -c \"{program}\"");
+        let [fetched, used] = quiet.raised_by(&line, PREFETCHES);
+        assert!(used > 0, "{change}: none of {fetched} was used");
+        at_home(two, "find disk -type f ! -newerat @1000 | wc -l")
+    });
+    assert_eq!(unread, ["150", "0"]);
+}
+
 /// tar(1) says O_NOATIME for `system`, and sets each time back for `replace`.
 fn backups_that_keep_the_times_find_files_fetched_ahead(two: &Two<'_>) {
     let (files, quiet) = (Unread::make(two, "{system,replace}/{1..200}"), Quiet::mount(two));
     for way in ["system", "replace"] {
-        let line = format!("tar c --atime-preserve={way} disk/{way} | cksum");
+        let line = format!("bash -o pipefail -c 'tar c --atime-preserve={way} disk/{way} | cksum'");
         let [fetched, used] = quiet.raised_by(&line, PREFETCHES);
         assert!(used > 50, "{way}: {used} of {fetched} were used");
     }
