@@ -127,7 +127,7 @@ def unread(directory, inputs):
         if not os.path.isdir(top := f"{directory}/{tree}"):
             run(f"for d in $(seq 50); do mkdir -p {top}/$d && {inputs}/loops create {top}/$d 40 4096 1 600; done", 180)
         cool(directory)
-        yield f"{command.rstrip(' .')}, one of 2,000 unread files, client cold", timed(f"cd {top} && {command} | cksum") / 2000
+        yield f"{command.rstrip(' .')}, one of 2,000 unread files, client cold", timed(["bash", "-o", "pipefail", "-c", f"cd {top} && {command} | cksum"]) / 2000
         if tree == 0:
             yield "ls -lR of it after that", timed(["ls", "-lR", top]) / 2000
 
