@@ -313,7 +313,7 @@ async fn bring_all(handles: Vec<Arc<Handle>>) {
 /// Tells a home of an open. If it does not want it any more, who uses it is told so.
 async fn bring(handle: &Handle) {
     let Some(open) = handle.as_open() else { return };
-    let nobody = Asker { uid: open.caller().uid, gid: open.caller().gid, tid: 0 };
+    let nobody = Asker::on_behalf_of(open.caller());
     if let Err(error) = open.bring_home(nobody).await {
         tracing::debug!(%error, node = %open.node.short(), "an open is not known at its home");
     }

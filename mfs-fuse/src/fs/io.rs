@@ -185,7 +185,7 @@ impl MountedFs {
     ) -> Result<Bytes, Errno> {
         let (through, reader) = (fh, self.preloaded_for(fh));
         // The thread that has asked for a preload is gone.
-        let (fh, asker) = reader.map_or((fh, asker), |fh| (fh, Asker { tid: 0, ..asker }));
+        let (fh, asker) = reader.map_or((fh, asker), |fh| (fh, asker.detached()));
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         if !pages && let Some(data) = self.read_written(open, asker, (offset, size)).await? {
@@ -408,7 +408,7 @@ impl MountedFs {
         if left.is_empty() {
             return;
         }
-        let nobody = Asker { uid: open.caller().uid, gid: open.caller().gid, tid: 0 };
+        let nobody = Asker::on_behalf_of(open.caller());
         let key = (open.node, open.home);
         self.bring_all_home(key).await;
         self.backlog.settle(key).await;

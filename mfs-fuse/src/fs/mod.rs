@@ -206,7 +206,7 @@ impl Request {
 
     /// For a caller who does not wait for the answer, and may be gone before it is there.
     fn unawaited(caller: Caller) -> Self {
-        Self { asker: Asker { uid: caller.uid, gid: caller.gid, tid: 0 }, caller }
+        Self { asker: Asker::on_behalf_of(&caller), caller }
     }
 
     const fn origin(&self) -> Origin<'_> {

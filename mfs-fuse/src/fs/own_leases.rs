@@ -8,7 +8,6 @@ use mfs::types::{FileName, op};
 use super::ahead::{LONGEST, Missed};
 use super::backing::{Backing, Origin};
 use super::inode_map::Subject;
-use super::process::Asker;
 use super::{MountedFs, Place, Request};
 
 // === impl MountedFs ===
@@ -23,7 +22,7 @@ impl MountedFs {
         let is_due = cache.asks_for_session(now)
             || (cache.has_names_of(home) && cache.missed(now, home, Missed::take_looks).is_some());
         let Some(server) = local.server().filter(|_| is_due).cloned() else { return };
-        let (nobody, caller) = (Asker { tid: 0, ..request.asker }, request.caller.clone());
+        let (nobody, caller) = (request.asker.detached(), request.caller.clone());
         tokio::spawn(async move {
             let (stamp, origin) = (cache.stamp(), Origin::of(nobody, &caller));
             let asking = server.call_leased(&origin, op::GetAttr { file, open: None });
@@ -39,7 +38,7 @@ impl MountedFs {
         let cache = self.cache.node(place.node);
         let is_due = cache.missed(since_boot(), place.home, Missed::take_passes).is_some();
         let Some(server) = local.server().filter(|_| is_due).cloned() else { return };
-        let (nobody, caller) = (Asker { tid: 0, ..request.asker }, request.caller.clone());
+        let (nobody, caller) = (request.asker.detached(), request.caller.clone());
         let (place, name) = (place.clone(), name.clone());
         tokio::spawn(async move {
             let (stamp, origin) = (cache.stamp(), Origin::of(nobody, &caller));

@@ -22,7 +22,7 @@ pub struct Asker {
     pub uid: u32,
     /// File-system group id.
     pub gid: u32,
-    /// Thread id; 0 for a process outside this process's pid namespace.
+    /// Thread id; 0 for a process outside this process's pid namespace, and where no thread waits.
     pub tid: u32,
 }
 
@@ -100,6 +100,16 @@ const LISTS: [i64; 4] = [libc::SYS_getdents, libc::SYS_getdents64, 141, 220];
 // === impl Asker ===
 
 impl Asker {
+    /// The same user, for work that his thread does not wait for: neither its signals nor its end may break that off.
+    pub(super) const fn detached(self) -> Self {
+        Self { tid: 0, ..self }
+    }
+
+    /// A caller of some time ago, as [`Self::detached`].
+    pub(super) const fn on_behalf_of(caller: &Caller) -> Self {
+        Self { uid: caller.uid, gid: caller.gid, tid: 0 }
+    }
+
     /// The caller with its groups, umask and file capabilities, read now.
     ///
     /// A process outside our pid namespace cannot be looked at: it is served with the identity that the

@@ -47,7 +47,7 @@ impl MountedFs {
             is_fetched |= !plan.ahead.is_empty();
             for fetch in plan.ahead {
                 // Whoever asked is not waited for, and may be gone before it is there.
-                let nobody = Asker { tid: 0, ..asker };
+                let nobody = asker.detached();
                 let (fs, handle) = (Arc::clone(self), Arc::clone(handle));
                 tokio::spawn(async move {
                     fs.fetch_bytes(&handle, nobody, fetch.range.clone()).await;

@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn the_job_of_an_open_is_looked_for_once() {
         let somebody = Asker { uid: 0, gid: 0, tid: 3 };
-        let nobody = Asker { tid: 0, ..somebody };
+        let nobody = somebody.detached();
         let job = UserJob::default();
         assert_eq!(job.get(nobody, |_| Some(1)), None, "who writes back is not the job");
         assert_eq!(job.get(somebody, |asker| Some(asker.tid)), Some(3));

@@ -125,7 +125,7 @@ impl MountedFs {
         tracing::info!(node = %node.short(), "stored bytes are kept here until the node is back");
         while let Some(Piece { handle, offset, data, known }) = self.backlog.first(key) {
             let Some(open) = handle.as_open() else { return };
-            let nobody = Asker { uid: open.caller().uid, gid: open.caller().gid, tid: 0 };
+            let nobody = Asker::on_behalf_of(open.caller());
             match self.write_stored(nobody, open, offset, data, Some(known)).await {
                 Err(errno) if is_away(errno) && self.is_member(node) => {
                     tokio::time::sleep(RETRY).await;

@@ -24,7 +24,6 @@ use crate::fs::cache::Deferred;
 use crate::fs::handle_map::Handle;
 use crate::fs::inode_map::Subject;
 use crate::fs::io::attr_of;
-use crate::fs::process::Asker;
 use crate::fs::remote::Remote;
 use crate::fs::write_back::{RETRY, is_away};
 use crate::fs::write_behind::LATEST;
@@ -209,6 +208,6 @@ impl Making {
 
     /// Who has asked may have ended.
     fn origin(&self) -> Origin<'_> {
-        Origin::of(Asker { tid: 0, ..self.unmade.maker }, &self.caller)
+        Origin::of(self.unmade.maker.detached(), &self.caller)
     }
 }

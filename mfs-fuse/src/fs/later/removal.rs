@@ -61,7 +61,7 @@ impl MountedFs {
             }
             let returns = fs.forgo_handle((node, removed));
             // Who has asked may have ended.
-            let origin = Origin::of(Asker { tid: 0, ..asker }, &caller);
+            let origin = Origin::of(asker.detached(), &caller);
             let unlink = op::Unlink { parent: directory, name, known: vec![file], returns };
             let answer = backing.call_leased(&origin, unlink).await;
             unnaming.end(since_boot(), &Answered::without(Ok(())));

@@ -217,7 +217,7 @@ impl MountedFs {
         lock: Held,
         contested: Instant,
     ) -> Result<(), Errno> {
-        let nobody = Asker { uid: open.caller().uid, gid: open.caller().gid, tid: 0 };
+        let nobody = Asker::on_behalf_of(open.caller());
         let Held { owner, family, kind, range, taking } = lock;
         let taking = Taking { pid: Asker { tid: taking.pid, ..nobody }.pid(), ..taking };
         let open_there = open.bring_home_alone(nobody).await?;

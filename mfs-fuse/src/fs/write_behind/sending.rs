@@ -45,7 +45,7 @@ impl MountedFs {
         let (home, bytes) = (self.cache.node(key.0), parts.bytes());
         let _on_the_way = OnTheWay { bytes, of_all: &self.cache.behind.bytes, home };
         let open = handle.as_open().ok_or(Errno::BadF)?;
-        let nobody = Asker { uid: open.caller().uid, gid: open.caller().gid, tid: 0 };
+        let nobody = Asker::on_behalf_of(open.caller());
         // What is written behind is open at its home. Nothing may be written, but something set.
         let number = open.number().ok_or(Errno::BadF)?;
         let sets = set != SetAttr::default();
