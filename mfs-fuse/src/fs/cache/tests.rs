@@ -16,7 +16,7 @@ use super::super::pages::{PageCache, Pages};
 use super::{Changing, Collecting, NamedAt, NodeCache, Reached};
 
 const BOTH: Leases = Leases::ATTRIBUTES.union(Leases::DIRECTORY);
-const NOW: Duration = Duration::from_secs(100);
+pub(in crate::fs) const NOW: Duration = Duration::from_secs(100);
 const USER: u32 = 1_000;
 
 fn ino(number: u64) -> InodeNo {
@@ -79,14 +79,25 @@ fn node(trusts_root: bool) -> Arc<NodeCache> {
     node
 }
 
+/// One that trusts root and has these features, too.
+pub(in crate::fs) fn node_with(more: u64) -> Arc<NodeCache> {
+    let node = Arc::new(NodeCache::default());
+    begin_with(&node, more, true, false);
+    node
+}
+
 fn begin(node: &NodeCache, trusts_root: bool, is_resumed: bool) {
+    begin_with(node, 0, trusts_root, is_resumed);
+}
+
+fn begin_with(node: &NodeCache, more: u64, trusts_root: bool, is_resumed: bool) {
     let term = Duration::from_secs(10);
     let (returns, _) = Returns::new();
     node.began(&SessionLeases {
         term,
         trusts_root,
         is_resumed,
-        features: features::PLACES,
+        features: features::PLACES | more,
         root: entry(1, 0),
         returns,
     });

@@ -214,3 +214,6 @@ impl Choice<'_> {
         self.cache.cursor(self.now, (directory, self.used.kind))
     }
 }
+
+#[cfg(test)]
+mod tests;
