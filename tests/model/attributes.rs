@@ -8,6 +8,7 @@ use mfs::types::{
 };
 
 use crate::lab::{Lab, needs_root, open_id, user};
+use crate::mounts::{in_own_mounts, mount_new};
 
 fn at(seconds: i64, nanos: u32) -> Option<SetTime> {
     Some(SetTime::To(Timestamp { seconds, nanos }))
@@ -59,30 +60,40 @@ fn a_directory_is_synced_without_permission_and_nothing_else_is() {
 
 #[test]
 fn an_access_is_noted_unless_it_is_forbidden_or_overtaken() {
-    needs_root();
-    let lab = Lab::new();
-    let set = |file: &FileId, set| lab.set(&Caller::root(), file, set).unwrap();
-    let files =
-        [("secret", 0o600), ("set", 0o644), ("written", 0o644), ("gone", 0o644), ("read", 0o644)]
-            .map(|(name, mode)| {
-                std::fs::write(lab.path(name), b"x").unwrap();
-                let file = lab.walk(name).unwrap().file;
-                let attr =
-                    set(&file, SetAttr { mode: Some(mode), atime: at(1, 0), ..SetAttr::default() });
-                Accessed { file, ctime: attr.ctime }
-            });
-    // Before Linux 6.13 times of files go by ticks.
-    mfs_tests::pause(std::time::Duration::from_millis(20));
-    set(&files[1].file, SetAttr { atime: at(2, 0), ..SetAttr::default() });
-    set(&files[2].file, SetAttr { mtime: at(2, 0), ..SetAttr::default() });
-    std::fs::remove_file(lab.path("gone")).unwrap();
-    let before = lab.walk("read").unwrap().attr;
-    let times = lab.call(&user(1001), NoteAccess { files: files.into() }).unwrap();
-    let [secret, set, written, read] =
-        ["secret", "set", "written", "read"].map(|name| lab.walk(name).unwrap().attr);
-    assert_eq!([secret, set, written].map(|attr| attr.atime.seconds), [1, 2, 1]);
-    assert_eq!((read.atime == before.atime, read.ctime), (read.noatime, before.ctime));
-    assert_eq!(times, [&[Timestamp::default(); 4][..], &[read.atime]].concat());
+    in_own_mounts(|lab| {
+        // It has `relatime`, whatever the temporary directory has.
+        mount_new("tmpfs", &lab.path("disk"));
+        let path = |name| lab.path("disk").join(name);
+        let walk = |name| lab.walk(&format!("disk/{name}")).unwrap();
+        let set = |file: &FileId, set| lab.set(&Caller::root(), file, set).unwrap();
+        let files = [
+            ("secret", 0o600),
+            ("set", 0o644),
+            ("written", 0o644),
+            ("gone", 0o644),
+            ("read", 0o644),
+        ]
+        .map(|(name, mode)| {
+            std::fs::write(path(name), b"x").unwrap();
+            let file = walk(name).file;
+            let attr =
+                set(&file, SetAttr { mode: Some(mode), atime: at(1, 0), ..SetAttr::default() });
+            Accessed { file, ctime: attr.ctime }
+        });
+        // Before Linux 6.13 times of files go by ticks.
+        mfs_tests::pause(std::time::Duration::from_millis(20));
+        set(&files[1].file, SetAttr { atime: at(2, 0), ..SetAttr::default() });
+        set(&files[2].file, SetAttr { mtime: at(2, 0), ..SetAttr::default() });
+        std::fs::remove_file(path("gone")).unwrap();
+        let before = walk("read").attr;
+        let times = lab.call(&user(1001), NoteAccess { files: files.into() }).unwrap();
+        let [secret, set, written, read] =
+            ["secret", "set", "written", "read"].map(|name| walk(name).attr);
+        assert_eq!([secret, set, written].map(|attr| attr.atime.seconds), [1, 2, 1]);
+        assert_ne!(read.atime, before.atime);
+        assert_eq!(read.ctime, before.ctime);
+        assert_eq!(times, [&[Timestamp::default(); 4][..], &[read.atime]].concat());
+    });
 }
 
 #[test]

@@ -13,13 +13,13 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, mount_remount, 
 use crate::lab::{Lab, name, needs_root, open_export};
 use crate::sys;
 
-fn mount_new(kind: &str, at: &Path) {
+pub(crate) fn mount_new(kind: &str, at: &Path) {
     std::fs::create_dir_all(at).expect("mkdir");
     mount(kind, at, kind, MountFlags::empty(), None).expect("mount");
 }
 
 /// Runs a test with all abilities, and without `openat2(2)`, each in a mount namespace of its own.
-fn in_own_mounts(test: fn(Lab)) {
+pub(crate) fn in_own_mounts(test: fn(Lab)) {
     needs_root();
     for openat2 in [true, false] {
         std::thread::spawn(move || {

@@ -1,5 +1,6 @@
 //! What must not pass: each rule that is written at a field, broken alone.
 
+use mfs::types::op::Accessed;
 use mfs::types::{Caller, FileId, FileName, OpenProof};
 use mfs::wire::{
     ClientMessage, MAX_IO, MAX_RELEASED, Malformed, Problem, ServerMessage, Undecodable,
@@ -226,6 +227,16 @@ fn numbers_beyond_their_range() {
     let value = vec![0; (64 << 10) + 1].into();
     let xattr = v1::SetXattr { file: id(), name: "user.a".into(), value, mode: 1 };
     names("set_xattr.value", around(Body::SetXattr(xattr), true));
+}
+
+#[test]
+fn more_accesses_than_one_message_tells() {
+    let note = |count| {
+        let files = vec![v1::Accessed { file: id(), ctime: None }; count];
+        around(Body::NoteAccess(v1::NoteAccess { files }), false)
+    };
+    ClientMessage::try_from(note(Accessed::MOST)).unwrap();
+    names("note_access.files", note(Accessed::MOST + 1));
 }
 
 #[test]
