@@ -156,6 +156,17 @@ def large(directory, inputs):
     os.unlink(file)
 
 
+def tight(directory, inputs):
+    """A node whose programs have taken most of its memory: the mount is told that 2 GiB are left."""
+    file, meminfo = f"{directory}/file", "/run/meminfo"
+    timed(f"{inputs}/loops fill {file} 256 && echo 'MemAvailable: {2 << 20} kB' >{meminfo} && mount --bind {meminfo} /proc/meminfo")
+    for title, seconds in [("read a page of a mapping of 256 MiB at random, client cold", 30), ("the same, in its first second", 1)]:
+        cool(directory)
+        yield title, each(f"{inputs}/loops map {file} random {seconds}") * 4096
+    timed("umount /proc/meminfo")
+    os.unlink(file)
+
+
 def huge(directory, _inputs):
     """More files in one directory than a home watches, so that each that is asked for evicts another."""
     if not os.path.exists(f"{directory}/listed"):
@@ -366,7 +377,7 @@ def mounts(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread}
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -80,8 +80,8 @@ impl Contents {
             let next = stop.min((at / STRETCH + 1) * STRETCH);
             if self.find(at, (next - at) as usize).is_none() {
                 let follows = at > 0 && self.find(at - 1, 1).is_some();
-                // Other files want some, too.
-                let extent = Extent { end: self.end, fits: self.end <= room as u64 / 2, pages };
+                let fits = self.end <= super::room::largest_whole(room, pages);
+                let extent = Extent { end: self.end, fits, pages };
                 return self.pattern.missed(at, follows, extent, |at| self.pieces.has(at));
             }
             at = next;
@@ -294,6 +294,19 @@ mod tests {
         let mut few = Contents::new(length);
         assert_eq!(read_within(&mut few, blocks().take(30), 4 << 10, 4 * ROOM), 30);
         assert_eq!(few.bytes, 30 * (4 << 10), "nothing is fetched in vain");
+    }
+
+    #[test]
+    fn the_kernel_has_room_for_larger_files_than_the_mount() {
+        let is_fetched_whole = |length, pages| {
+            let mut contents = Contents::new(length);
+            // Too few misses of any stretch for that to be fetched by itself.
+            let mut misses = (0..48).map(|n| n % 16 * STRETCH + 4_096);
+            misses.any(|at| !contents.plan(at, 4_096, ROOM, pages).ahead.is_empty())
+        };
+        assert!(is_fetched_whole(2 * ROOM as u64, true));
+        assert!(!is_fetched_whole(2 * ROOM as u64 + 1, true));
+        assert!(!is_fetched_whole(2 * ROOM as u64, false));
     }
 
     #[test]

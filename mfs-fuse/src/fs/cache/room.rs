@@ -14,6 +14,14 @@ pub(super) fn room(meminfo: &str, taken: usize) -> usize {
     (available.saturating_add(taken) / PART).max(LEAST)
 }
 
+/// Most bytes of a file that is fetched whole for who reads all over it, where one file may take `share`, which is half of [`room`].
+///
+/// In the mount it leaves some for other files. With `pages` it goes into the kernel's cache, which gives way to whoever needs the
+/// memory: there it may be as large as all the room.
+pub(super) const fn largest_whole(share: usize, pages: bool) -> u64 {
+    if pages { (share as u64).saturating_mul(2) } else { share as u64 / 2 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
