@@ -1,4 +1,5 @@
 """How the harness begins: programs built as the caller, then everything else as root, in a mount namespace of its own."""
+import argparse
 import os
 import signal
 import subprocess
@@ -15,16 +16,26 @@ STORE = PLACE / "store"
 MARK = "MFS_BENCH_APART"
 
 
-def begin(programs):
-    """Answers where mfs lies, as root and apart; builds it unless `programs` says where."""
-    os.chdir(PROJECT)
+def programs(word):
+    """A directory of programs, as an argument names it."""
+    directory = Path(word).resolve()
+    for name in ["mfs", "mfsd", "mfs-fuse"]:
+        if not (directory / name).is_file():
+            raise argparse.ArgumentTypeError(f"there is no program {name} in {directory}; `make` builds them in target/release")
+    return directory
+
+
+def begin(built):
+    """Answers where mfs lies, as root and apart; builds it unless `built` says where."""
     if not os.environ.get(MARK):
-        if not programs:
-            subprocess.run(["scripts/build", "--release"], check=True)
-        words = ["scripts/as-root", "env", f"{MARK}=yes", "unshare", "--mount", "--propagation", "private", sys.executable, *sys.argv]
+        if not built:
+            subprocess.run(["scripts/build", "--release"], cwd=PROJECT, check=True)
+        words = [PROJECT / "scripts/as-root", "env", f"{MARK}=yes", "unshare", "--mount", "--propagation", "private", sys.executable, *sys.argv]
         os.execv(words[0], words)
+    # Only now: the arguments were read again, and are of the caller's directory.
+    os.chdir(PROJECT)
     # So that the laboratory is taken down then, too. A shell lets what it runs in the background ignore SIGINT.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     inputs.make(INPUTS)
-    return (programs or PROJECT / "target/release").resolve()
+    return (built or PROJECT / "target/release").resolve()

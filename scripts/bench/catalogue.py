@@ -84,6 +84,9 @@ GOALS = {
 # Workloads whose every megabyte crosses the wire in sequence, and the share of the bare wire's speed that they are to reach.
 STREAMS, STREAM_GOAL = ["write", "read-cold", "read-fresh"], 0.75
 
+# Workloads whose calls the kernel serves alone on a node's own files, and how many times slower than native each may be.
+NATIVE_ROWS, NATIVE_GOAL = [key for key, workload in WORKLOADS.items() if workload.group in ["io", "rand", "exec"] or key == "stat-warm"], 1.2
+
 # How many times its bound a workload may take.
 BOUND_GOAL = 1.5
 

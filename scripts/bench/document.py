@@ -6,7 +6,7 @@ from pathlib import Path
 from statistics import median
 
 import bounds
-from catalogue import BOUND_GOAL, GOALS, OPERATION_GOALS, STREAM_GOAL, STREAMS, WORKLOADS
+from catalogue import BOUND_GOAL, GOALS, NATIVE_GOAL, NATIVE_ROWS, OPERATION_GOALS, STREAM_GOAL, STREAMS, WORKLOADS
 from ratios import REFERENCE, Figures
 
 # Of these a fsync reaches no disk, so that what they take for one says nothing.
@@ -113,6 +113,13 @@ def operation_table(figures):
     return table(["one operation, remote", "median", "goal", "reached"], rows)
 
 
+def unlike_native(figures):
+    """Workloads in which a node's own files should be as fast as without mfs, and are not."""
+    for key in NATIVE_ROWS:
+        if (own := figures.slower("dfsa", key)) and own > NATIVE_GOAL:
+            yield f"* {WORKLOADS[key].title}: {factor(own)}"
+
+
 def ahead(figures):
     """Workloads in which another network file system is faster than a remote mount, and how fast."""
     peers = [label for label in figures.samples if label not in [REFERENCE, WITHOUT_NETWORK, *OWN]]
@@ -194,6 +201,8 @@ def write(found):
         *([] if once else runs_lines(figures)),
         "## Goals", "", *goal_table(figures), *operation_table(figures),
         "Rows in which another network file system is faster than a remote mount; in bold if even the slowest of its runs is faster than the mount's best:", "", *behind, "",
+        *([f"Of the {len(NATIVE_ROWS)} rows of data and of a warm stat, those in which dfsa is above its goal of {NATIVE_GOAL:g}:", "", *(list(unlike_native(figures)) or ["None."]), ""]
+            if figures.mean("dfsa") else []),
         *bounds_lines(figures, found["bounds"]),
         "## Times slower than the local file system, median", "", *ratio_table(figures, median),
         *([] if once else ["## The same, best run against best run", "", "What else runs on the machine matters less here.", "", *ratio_table(figures, min)]),
@@ -209,5 +218,5 @@ def origin(programs):
     if programs:
         written = programs / "origin"
         return written.read_text().strip() if written.exists() else "programs of unknown origin"
-    said = subprocess.run(["git", "-c", "safe.directory=*", "describe", "--always", "--dirty"], stdout=subprocess.PIPE, text=True).stdout.strip()
+    said = subprocess.run(["git", "-c", "safe.directory=*", "describe", "--always", "--dirty"], cwd=Path(__file__).parent, stdout=subprocess.PIPE, text=True).stdout.strip()
     return f"a release build of commit {said or 'unknown'}"
