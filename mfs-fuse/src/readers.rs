@@ -1,7 +1,7 @@
 //! `Readers`: how many of the threads that read the kernel's requests do so at the moment.
 //!
 //! The kernel gives a request to the thread that has waited longest, whose stack and heap have left the processor's caches. A
-//! program that works alone asks one thing after the other, and is served sooner by one thread (docs/PERFORMANCE.md). So the others
+//! program that works alone asks one thing after the other, and is served sooner by one thread (docs/OPTIMISATIONS.md). So the others
 //! rest meanwhile. All read again as soon as another program asks, or nothing was read for a moment: the one may be waiting for a disk.
 //!
 //! Lock order: `Readers::rest` is a leaf.
