@@ -84,7 +84,7 @@ GOALS = {
 # Workloads whose every megabyte crosses the wire in sequence, and the share of the bare wire's speed that they are to reach.
 STREAMS, STREAM_GOAL = ["write", "read-cold", "read-fresh"], 0.75
 
-# Workloads whose calls the kernel serves alone on a node's own files, and how many times slower than native each may be.
+# Workloads of data, and a warm stat; and how many times slower than native each may be on a node's own files.
 NATIVE_ROWS, NATIVE_GOAL = [key for key, workload in WORKLOADS.items() if workload.group in ["io", "rand", "exec"] or key == "stat-warm"], 1.2
 
 # How many times its bound a workload may take.

@@ -1,4 +1,4 @@
-//! The order of what is chosen, and each of its bounds. Files are their numbers; 1 is the root.
+//! The order of what is chosen, its leads and its patience. Files are their numbers; 1 is the root.
 
 use mfs::types::op::{Entry, Listing};
 use mfs::types::{Caller, FileName, Leases};
