@@ -159,11 +159,11 @@ def large(directory, inputs):
 def tight(directory, inputs):
     """A node whose programs have taken most of its memory: the mount is told that 2 GiB are left."""
     file, meminfo = f"{directory}/file", "/run/meminfo"
-    timed(f"{inputs}/loops fill {file} 256 && echo 'MemAvailable: {2 << 20} kB' >{meminfo} && mount --bind {meminfo} /proc/meminfo")
+    run(f"{inputs}/loops fill {file} 256 && echo 'MemAvailable: {2 << 20} kB' >{meminfo} && mount --bind {meminfo} /proc/meminfo")
     for title, seconds in [("read a page of a mapping of 256 MiB at random, client cold", 30), ("the same, in its first second", 1)]:
         cool(directory)
         yield title, each(f"{inputs}/loops map {file} random {seconds}") * 4096
-    timed("umount /proc/meminfo")
+    run("umount /proc/meminfo")
     os.unlink(file)
 
 
