@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::lease::{ChangeId, Touch};
-use mfs::types::op::{Listing, Open, Operation, Outcome, Unlink, Write};
+use mfs::types::op::{Listing, Open, Operation, Outcome};
 use mfs::types::{
     Access, Attr, Caller, DataVersion, FileId, FileKind, InodeNo, Leases, OpenFlags, OpenId,
 };
@@ -315,24 +315,6 @@ impl<T: Tree> Dispatch<T> {
         Some(Wish { touch: (ino, Leases::WRITE_BEHIND), guard: Some(guard), written })
     }
 
-    /// A client may say with a write that nothing is kept back from now on. To be called before it is answered.
-    pub(super) fn end_keeping_back(&self, session: &Session<T>, operation: &Operation) {
-        if let Operation::Write(Write { open, returns: true, .. }) = operation
-            && let Some(ino) = self.number(session, Subject::Open(*open))
-        {
-            self.coherence.closed(session.id, ino, || false);
-        }
-    }
-
-    /// A client may say with a removal that it does not open the file by itself any more: that need not be asked for then. Only
-    /// of a request that is about to be executed: one that comes twice would take what was granted after it.
-    pub(super) fn take_back_handles(&self, session: &Session<T>, operation: &Operation) {
-        if let Operation::Unlink(Unlink { known, returns: true, .. }) = operation {
-            let files = known.iter().filter_map(|file| self.tree.number_of(file));
-            files.for_each(|ino| self.coherence.has_returned_handle(session.id, ino));
-        }
-    }
-
     /// Guards what is read to be kept, if that is possible.
     fn guard_pages(
         &self,
@@ -401,7 +383,12 @@ impl<T: Tree> Dispatch<T> {
             return Granted::NOTHING;
         }
         let covered = |subject| self.covered(session, &watched, subject);
-        let named = |subject| covered(subject).filter(|_| self.has_exact_names(session, subject));
+        // Who changes names that he remembers keeps them in any case, and to look takes three system calls.
+        let is_kept =
+            |ino| !effects.changes.is_empty() && self.coherence.remembers_names(session.id, ino);
+        let named = |subject| {
+            covered(subject).filter(|ino| is_kept(*ino) || self.has_exact_names(session, subject))
+        };
         let directories: Option<Vec<_>> = effects.directories.iter().copied().map(named).collect();
         let directories = directories.unwrap_or_default();
         let attributes = match (effects.attributes, &*answer) {

@@ -51,6 +51,7 @@ mod parked;
 mod peers_tests;
 mod permissions;
 mod reply_cache;
+mod returns;
 mod route;
 mod run;
 mod session;

@@ -164,7 +164,8 @@ impl Grantor {
         file.lasting.iter().any(|(_, touched)| touched.intersects(wish))
     }
 
-    pub(super) fn held(&self, session: SessionId, ino: InodeNo) -> Leases {
+    /// What a session holds on a file, also what it is asked for.
+    pub fn held(&self, session: SessionId, ino: InodeNo) -> Leases {
         let held = self.files.get(&ino).and_then(|file| {
             file.holders.iter().find(|(holder, _)| *holder == session).map(|(_, held)| *held)
         });

@@ -259,6 +259,17 @@ impl Grantor {
     }
 
     /// Who holds what on a file.
+    pub fn holders(&self, ino: InodeNo) -> impl Iterator<Item = (SessionId, Leases)> {
+        self.files.get(&ino).into_iter().flat_map(|file| &file.holders).copied()
+    }
+
+    /// What a session holds on a file and is not asked for.
+    pub fn undisputed(&self, session: SessionId, ino: InodeNo) -> Leases {
+        let state = self.sessions.get(&session);
+        state.map_or(Leases::empty(), |state| state.not_asked(ino, self.held(session, ino)))
+    }
+
+    /// [`Self::holders`] with their times, for people: that takes three searches for each.
     pub fn holders_of(&self, ino: InodeNo) -> Vec<Held> {
         let Some(file) = self.files.get(&ino) else { return vec![] };
         let held = |(session, leases): &(SessionId, Leases)| {
@@ -275,8 +286,7 @@ impl Grantor {
 
     /// Whether some session holds any of these leases on a file.
     pub fn is_held(&self, ino: InodeNo, leases: Leases) -> bool {
-        let holders = self.files.get(&ino).into_iter().flat_map(|file| &file.holders);
-        holders.into_iter().any(|(_, held)| held.intersects(leases))
+        self.holders(ino).any(|(_, held)| held.intersects(leases))
     }
 
     /// When something was last received from a session that may hold something.

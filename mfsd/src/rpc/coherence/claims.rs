@@ -109,7 +109,7 @@ impl Claims {
             if !claims.iter().any(|claim| self.files.contains(claim)) {
                 continue;
             }
-            let held = grantor.holders_of(ino).into_iter().map(|held| (held.session, held.leases));
+            let held = grantor.holders(ino);
             let changes = grantor.changes_of(ino).into_iter();
             let changed = changes.filter_map(|(_, session, leases, _)| Some((session?, leases)));
             let of_others = held.chain(changed).filter(|(session, _)| !self.is_own(*session));

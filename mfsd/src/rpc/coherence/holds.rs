@@ -216,7 +216,7 @@ impl ReadingHold<'_> {
         let writes = writes();
         let Inner { claims, grantor, .. } = &mut *inner;
         let is_settled = claims.admit(session, (ino, Leases::DATA), self.changes);
-        let holds = || grantor.holders_of(ino).iter().any(|held| held.session == session);
+        let holds = || !grantor.held(session, ino).is_empty();
         if !is_settled && !holds() {
             grantor.end_reading(reading);
             claims.free(Some(&[ino]), grantor);

@@ -36,11 +36,9 @@ impl Coherence {
 
     /// Whether a session but `but` may keep back what is written to a file.
     pub(in crate::rpc) fn is_kept_back(&self, ino: InodeNo, but: Option<SessionId>) -> bool {
-        self.is_any_kept_back() && {
-            let holders = self.inner.lock().grantor.holders_of(ino);
-            let keeps = |leases: Leases| leases.contains(Leases::WRITE_BEHIND);
-            holders.iter().any(|held| Some(held.session) != but && keeps(held.leases))
-        }
+        let keeps =
+            |holder, held: Leases| Some(holder) != but && held.contains(Leases::WRITE_BEHIND);
+        self.is_any_kept_back() && self.has_holder(ino, keeps)
     }
 
     /// Has sessions return what they keep back of a file, or with `None` of all, and tell which locks they hold there. The
@@ -72,11 +70,9 @@ impl Coherence {
     /// Whether a session that changes a file, or names in a directory, may be let keep that back now, as far as others are
     /// concerned.
     pub(in crate::rpc) fn may_keep_back(&self, ino: InodeNo, session: SessionId) -> bool {
-        let holders = self.inner.lock().grantor.holders_of(ino);
-        holders.iter().all(|held| {
-            let in_the_way =
-                if held.session == session { Leases::empty() } else { Leases::TELLING };
-            !held.leases.intersects(in_the_way | Leases::WRITE_BEHIND)
+        !self.has_holder(ino, |holder, held| {
+            let in_the_way = if holder == session { Leases::empty() } else { Leases::TELLING };
+            held.intersects(in_the_way | Leases::WRITE_BEHIND)
         })
     }
 

@@ -32,7 +32,7 @@ use mfs::clock;
 use mfs::consent::Consent;
 use mfs::export::{Changed, Interest, LocalChanges};
 use mfs::lease::{
-    Action, ChangeId, Event, Grace, Grantor, Growth, Held, Lengths, RecallId, Terms, Touch,
+    Action, ChangeId, Event, Grace, Grantor, Growth, Lengths, RecallId, Terms, Touch,
 };
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics as m;
@@ -222,10 +222,20 @@ impl Coherence {
 
     /// Whether a session holds a lease to change a file without a word.
     pub(super) fn may_store(&self, session: SessionId, ino: InodeNo) -> bool {
-        let holders = self.inner.lock().grantor.holders_of(ino);
-        let unseen = Leases::DATA_WRITE | Leases::WRITE_BEHIND;
-        let may = |held: &Held| held.session == session && held.leases.intersects(unseen);
-        holders.iter().any(may)
+        self.held(session, ino).intersects(Leases::DATA_WRITE | Leases::WRITE_BEHIND)
+    }
+
+    /// Whether a session remembers names of a directory, and nothing was noticed that speaks against it.
+    pub(super) fn remembers_names(&self, session: SessionId, ino: InodeNo) -> bool {
+        self.inner.lock().grantor.undisputed(session, ino).contains(Leases::DIRECTORY)
+    }
+
+    fn held(&self, session: SessionId, ino: InodeNo) -> Leases {
+        self.inner.lock().grantor.held(session, ino)
+    }
+
+    fn has_holder(&self, ino: InodeNo, is_meant: impl Fn(SessionId, Leases) -> bool) -> bool {
+        self.inner.lock().grantor.holders(ino).any(|(holder, held)| is_meant(holder, held))
     }
 
     /// A session has ended by its client's own word: it uses nothing any more.

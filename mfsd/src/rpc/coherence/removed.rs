@@ -1,7 +1,7 @@
 //! Leases on files that lose their names. This daemon has a file open for as long as anybody may read it unasked (`guards`), and
 //! the blocks of a removed one would stay in use: so those leases are asked back, though nobody waits for them.
 
-use mfs::lease::{Event, Held};
+use mfs::lease::Event;
 use mfs::types::{InodeNo, Leases, SessionId};
 
 use super::Coherence;
@@ -14,7 +14,7 @@ const READING: Leases = Leases::HANDLE.union(Leases::DATA_READ);
 impl Coherence {
     /// Whether a file may be kept open for a session.
     pub(in crate::rpc) fn is_read_by(&self, session: SessionId, ino: InodeNo) -> bool {
-        self.has_holder(ino, |held| held.session == session && held.leases.intersects(READING))
+        self.held(session, ino).intersects(READING)
     }
 
     /// A session has closed a removed file, which it may have been leased anew while it read on.
@@ -24,8 +24,7 @@ impl Coherence {
 
     /// A session is about to take a name from a file. Its own kernel forgets the file then; those of others keep its pages.
     pub(in crate::rpc) fn ask_other_readers(&self, session: SessionId, ino: InodeNo) {
-        let keeps =
-            |held: &Held| held.session != session && held.leases.contains(Leases::DATA_READ);
+        let keeps = |holder, held: Leases| holder != session && held.contains(Leases::DATA_READ);
         if self.has_holder(ino, keeps) {
             self.step(Event::Told(session, vec![(ino, Leases::DATA_READ)]));
         }
@@ -35,9 +34,5 @@ impl Coherence {
     pub(super) fn is_read_by_own(&self, ino: InodeNo) -> bool {
         let own = self.inner.lock().claims.own_session();
         own.is_some_and(|own| self.is_read_by(own, ino))
-    }
-
-    fn has_holder(&self, ino: InodeNo, is_meant: impl Fn(&Held) -> bool) -> bool {
-        self.inner.lock().grantor.holders_of(ino).iter().any(is_meant)
     }
 }

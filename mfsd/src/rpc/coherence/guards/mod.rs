@@ -194,8 +194,7 @@ impl Coherence {
 
     /// Whether a session may, or may until it has returned the lease.
     pub(in crate::rpc) fn holds_handle(&self, session: SessionId, ino: InodeNo) -> bool {
-        let holders = self.inner.lock().grantor.holders_of(ino);
-        holders.iter().any(|held| held.session == session && held.leases.contains(Leases::HANDLE))
+        self.held(session, ino).contains(Leases::HANDLE)
     }
 
     /// A session gives the lease back without having been asked, and takes no grant of it that is under way.
