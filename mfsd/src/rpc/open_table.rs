@@ -15,8 +15,10 @@ use super::run::Run;
 #[derive(Debug)]
 pub(super) struct OpenTable<O> {
     opens: HashMap<OpenId, State<O>>,
-    /// How many opens for writing a file has, or is about to have.
+    /// How many opens for writing a file has.
     writers: HashMap<InodeNo, usize>,
+    /// How many it is about to have.
+    intended: HashMap<InodeNo, usize>,
     ended: bool,
 }
 
@@ -66,7 +68,12 @@ pub(super) enum Opening {
 
 impl<O: Clone> OpenTable<O> {
     pub(super) fn new() -> Self {
-        Self { opens: HashMap::new(), writers: HashMap::new(), ended: false }
+        Self {
+            opens: HashMap::new(),
+            writers: HashMap::new(),
+            intended: HashMap::new(),
+            ended: false,
+        }
     }
 
     /// Enters a request that opens a file under `id`; `permit` is asked for a share of the limit where
@@ -178,21 +185,21 @@ impl<O: Clone> OpenTable<O> {
 
     /// The file is about to be opened for writing, until [`Self::forgo`].
     pub(super) fn intend(&mut self, ino: InodeNo) {
-        *self.writers.entry(ino).or_default() += 1;
+        *self.intended.entry(ino).or_default() += 1;
     }
 
     /// Ends what `intend` began.
     pub(super) fn forgo(&mut self, ino: InodeNo) {
-        if let Some(count) = self.writers.get_mut(&ino) {
-            *count -= 1;
-            if *count == 0 {
-                self.writers.remove(&ino);
-            }
-        }
+        count_down(&mut self.intended, ino);
     }
 
     /// Whether the file is open for writing, or about to be.
     pub(super) fn writes(&self, ino: InodeNo) -> bool {
+        self.has_writer(ino) || self.intended.contains_key(&ino)
+    }
+
+    /// Whether it is already.
+    pub(super) fn has_writer(&self, ino: InodeNo) -> bool {
         self.writers.contains_key(&ino)
     }
 
@@ -222,7 +229,7 @@ impl<O: Clone> OpenTable<O> {
                 if held.writes
                     && let Some(ino) = held.ino
                 {
-                    self.forgo(ino);
+                    count_down(&mut self.writers, ino);
                 }
                 Some(held)
             }
@@ -234,6 +241,7 @@ impl<O: Clone> OpenTable<O> {
     pub(super) fn end(&mut self) -> Vec<Held<O>> {
         self.ended = true;
         self.writers.clear();
+        self.intended.clear();
         let opens = std::mem::take(&mut self.opens);
         opens
             .into_values()
@@ -248,6 +256,15 @@ impl<O: Clone> OpenTable<O> {
         match self.opens.get(&id) {
             Some(State::Open(held)) => Some(held),
             Some(State::Opening { .. }) | None => None,
+        }
+    }
+}
+
+fn count_down(counts: &mut HashMap<InodeNo, usize>, ino: InodeNo) {
+    if let Some(count) = counts.get_mut(&ino) {
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&ino);
         }
     }
 }

@@ -73,7 +73,8 @@ impl<T: Tree> Opens<T> for OpensOf<'_, T> {
         let is_removed = is_guarded && held.as_ref().is_some_and(|held| T::is_removed(&held.file));
         drop(held); // closed outside the lock
         if let Some(ino) = ino {
-            let writes = || self.session.opens.lock().writes(ino);
+            // Not one that is only intended, as is that with whose request this came: it would wait for the guard of this one.
+            let writes = || self.session.opens.lock().has_writer(ino);
             self.coherence.closed(self.session.id, ino, writes);
             if is_removed && self.session.opens.lock().of_file(ino).is_none() {
                 self.coherence.ask_reader(self.session.id, ino);
