@@ -134,10 +134,11 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             abort::abort(&device, &own);
             return ExitCode::SUCCESS;
         }
-        let Ok((beat, kept)) = table::read(&table) else { continue };
+        let Ok(beat) = table::read_beat(&table) else { continue };
         if since_boot().saturating_sub(beat) < SILENCE || done_at == Some(beat) {
             continue;
         }
+        let Ok(kept) = table::read_kept(&table) else { continue };
         // Once for each silence: without the daemon nothing new comes.
         done_at = Some(beat);
         for share in kept.chunks(kept.len().div_ceil(HANDS).max(1)) {

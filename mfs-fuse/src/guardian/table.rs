@@ -80,19 +80,26 @@ impl Table {
     }
 }
 
-/// What a table says: the last sign of life, and the files that are kept.
+/// The last sign of life in a table.
 ///
 /// # Errors
 /// It cannot be read.
-pub(super) fn read(memory: &File) -> io::Result<(Duration, Vec<InodeNo>)> {
+pub(super) fn read_beat(memory: &File) -> io::Result<Duration> {
+    let mut unit = [0; UNIT as usize];
+    memory.read_exact_at(&mut unit, 0)?;
+    Ok(Duration::from_nanos(u64::from_ne_bytes(unit)))
+}
+
+/// The files that are kept, which may be millions.
+///
+/// # Errors
+/// It cannot be read.
+pub(super) fn read_kept(memory: &File) -> io::Result<Vec<InodeNo>> {
     let length = usize::try_from(memory.metadata()?.len()).map_err(io::Error::other)?;
     let mut bytes = vec![0; length];
     memory.read_exact_at(&mut bytes, 0)?;
-    let mut values = bytes.chunks_exact(UNIT as usize).map(|unit| {
-        u64::from_ne_bytes(unit.try_into().unwrap_or_default()) // each has eight bytes
-    });
-    let beat = Duration::from_nanos(values.next().unwrap_or(0));
-    Ok((beat, values.filter_map(InodeNo::new).collect()))
+    let (units, _) = bytes.as_chunks();
+    Ok(units.iter().skip(1).filter_map(|unit| InodeNo::new(u64::from_ne_bytes(*unit))).collect())
 }
 
 #[cfg(test)]
@@ -108,10 +115,11 @@ mod tests {
         for ino in [a, b, a] {
             table.set(ino, true);
         }
-        assert_eq!(read(&other).unwrap(), (Duration::from_millis(1500), vec![a, b]));
+        assert_eq!(read_beat(&other).unwrap(), Duration::from_millis(1500));
+        assert_eq!(read_kept(&other).unwrap(), [a, b]);
         table.set(a, false);
         table.set(a, false);
         table.set(c, true);
-        assert_eq!(read(&other).unwrap().1, [c, b], "a free place is used again");
+        assert_eq!(read_kept(&other).unwrap(), [c, b], "a free place is used again");
     }
 }

@@ -311,7 +311,7 @@ impl Pages {
         let Entry::Occupied(mut file) = files.entry(key) else { return };
         change(file.get_mut());
         if file.get().is_idle() {
-            file.remove();
+            self.note_kept(&mut file.remove());
         }
     }
 
