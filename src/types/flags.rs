@@ -45,6 +45,8 @@ bitflags! {
         const WHOLE = 1 << 11;
         /// No program has asked for it yet: what goes with the answer leaves its time of access as it is.
         const AHEAD = 1 << 12;
+        /// The client gives back the lease to open it unasked, if it holds that: it is about to write it.
+        const RETURNS = 1 << 13;
     }
 }
 
@@ -160,8 +162,8 @@ impl OpenFlags {
     pub const HARMLESS: Self =
         Self::NONBLOCK.union(Self::SYNC).union(Self::DSYNC).union(Self::NOATIME);
 
-    /// Flags that concern the answer to an opening, and not the open.
-    pub const HINTS: Self = Self::BRIEF.union(Self::WHOLE).union(Self::AHEAD);
+    /// Flags that concern one request to open and its answer, and not the open.
+    pub const HINTS: Self = Self::BRIEF.union(Self::WHOLE).union(Self::AHEAD).union(Self::RETURNS);
 
     /// Flags with which writes go out at once: they are to be on the disk, or go to wherever the end is by then.
     pub const AT_ONCE: Self = Self::APPEND.union(Self::SYNC).union(Self::DSYNC).union(Self::DIRECT);

@@ -261,6 +261,8 @@ operations! {
         flags: RenameFlags,
         /// What the client takes the names for, if it knows and uses nothing of that until it is answered.
         known: Vec<FileId>,
+        /// It gives back the lease to open the last of those unasked, which is replaced.
+        returns: bool,
     } -> Done(());
 
     /// Opens a file (not a FIFO, socket or device: those are local objects of each node) or a

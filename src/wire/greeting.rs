@@ -153,6 +153,8 @@ pub mod features {
     pub const WHOLE: u64 = 1 << 18;
     /// The client opens files with `AHEAD`, and says when they are read.
     pub const ACCESSES: u64 = 1 << 19;
+    /// The client opens files with `RETURNS`.
+    pub const RETURNS: u64 = 1 << 20;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -168,7 +170,8 @@ pub mod features {
         | LISTS
         | SYNCS
         | WHOLE
-        | ACCESSES;
+        | ACCESSES
+        | RETURNS;
 }
 
 // === impl Versions ===

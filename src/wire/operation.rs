@@ -99,6 +99,7 @@ impl From<Operation> for Body {
                 new_name: raw_name(&o.new_name),
                 flags: o.flags.bits(),
                 known: o.known.iter().map(raw_file).collect(),
+                returns: o.returns,
             }),
             Operation::Open(o) => Self::Open(v1::Open {
                 file: raw_file(&o.file),
@@ -294,6 +295,7 @@ impl TryFrom<Body> for Operation {
                 new_name: field::name("rename.new_name", o.new_name)?,
                 flags: field::flags("rename.flags", o.flags)?,
                 known: decode_known("rename.known", &o.known)?,
+                returns: o.returns,
             }
             .into(),
             Body::Open(o) => op::Open {

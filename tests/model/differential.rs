@@ -195,6 +195,7 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
                 new_name,
                 flags: *flags,
                 known: Vec::new(),
+                returns: false,
             };
             lab.call(caller, rename).map(done)
         }

@@ -161,6 +161,7 @@ fn the_state_directory_cannot_be_moved_removed_or_replaced() {
                 new_name: name(to),
                 flags,
                 known: Vec::new(),
+                returns: false,
             },
         )
     };

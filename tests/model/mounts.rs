@@ -208,6 +208,7 @@ fn a_path_is_hidden_wherever_its_directory_comes_from_and_stays_there() {
             new_name: name("x"),
             flags,
             known: Default::default(),
+            returns: false,
         };
         assert_eq!(lab.call(&Caller::root(), rename), Err(Errno::Busy));
         unmount(lab.path("mounted"), UnmountFlags::DETACH).unwrap();

@@ -146,6 +146,7 @@ fn flags_that_are_not_known() {
         new_name: "b".into(),
         flags: 8,
         known: Vec::new(),
+        returns: false,
     };
     names("rename.flags", around(Body::Rename(rename), true));
     let mode = v1::CheckAccess { file: id(), mode: 8 };

@@ -21,7 +21,6 @@ use super::handle_map::{Fh, Handle, HandleMap, Leaving, OpenFile, OpenedHere, Op
 use super::inode_map::Subject;
 use super::io::{Keeps, Opened};
 use super::known::{Ask, counted};
-use super::pages::Key;
 use super::process::Asker;
 use super::rights::{is_allowed, is_entitled, plain_caller};
 use super::{MountedFs, Place, Request};
@@ -246,18 +245,6 @@ impl MountedFs {
         let is_known = || cache.attr_if_held(since_boot(), open.home).is_some();
         let is_remote = matches!(open.backing, Backing::Remote(_));
         is_remote && open.is_at_home() && cache.is_granting() && !is_known()
-    }
-
-    /// Lets go of what rests on the lease to open a file unasked, unless it is in use; whether it did. To be called during a change
-    /// that touches the lease, so that nobody opens the file by it any more.
-    pub(super) fn forgo_handle(&self, key: Key) -> bool {
-        let is_unused =
-            self.handles.here(key.0, Some(key.1)).is_empty() && !self.cache.pages.is_open(key);
-        if is_unused {
-            // Not waited for: pages that are on their way out no open is let use.
-            drop(self.cache.pages.forgo(key));
-        }
-        is_unused
     }
 
     /// The home learns of all opens of a file that it does not know, before this mount changes who may open it.

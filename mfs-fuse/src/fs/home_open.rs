@@ -220,8 +220,9 @@ impl MountedFs {
         };
         let changed = if unseen { Leases::ATTRIBUTES } else { Leases::empty() };
         let own = Changing::begin(cache.clone(), &[(place.home, Leases::HANDLE | changed)]);
-        let stamp = cache.stamp();
-        let answer = place.backing.call_leased(&request.origin(), call.clone()).await;
+        let flags = call.flags | self.forgo_to_write(request.asker, &place, &own).await?;
+        let (stamp, open) = (cache.stamp(), op::Open { flags, ..call.clone() });
+        let answer = place.backing.call_leased(&request.origin(), open).await;
         let opened = answer.result.clone();
         let answer = answer.map(attr_of);
         self.may_write_behind(place.node, stamp, &answer);

@@ -91,6 +91,8 @@ impl MountedFs {
         let kind = if flags.contains(OpenFlags::TRUNCATE) {
             self.settle_closed(request.asker, (place.node, place.home)).await?;
             let own = self.change(place.node, place.home);
+            let returns = self.forgo_to_write(request.asker, &place, &own).await?;
+            let call = op::Open { flags: flags | returns, ..call };
             let stamp = self.cache.node(place.node).stamp();
             let answer = place.backing.call_leased(&origin, call).await.map(attr_of);
             self.may_write_behind(place.node, stamp, &answer);

@@ -59,6 +59,7 @@ pub mod remote;
 mod removed;
 mod renamed;
 pub mod restored;
+mod returns;
 mod rights;
 mod root;
 pub mod selection;

@@ -352,6 +352,8 @@ impl MountedFs {
             (source.reached(), from.1),
             (target.reached(), to.1),
         );
+        let exchange = flags.contains(RenameFlags::EXCHANGE);
+        let replaced = change.victim().filter(|last| !exchange && other == Some(*last));
         let rename = op::Rename {
             parent: source.file.clone(),
             name: from.1.clone(),
@@ -359,6 +361,7 @@ impl MountedFs {
             new_name: to.1.clone(),
             flags,
             known: change.known(),
+            returns: replaced.is_some_and(|home| self.forgo_handle((source.node, home))),
         };
         let parents = [kernels.0.0, kernels.1.0];
         let locked = parents.map(|parent| self.cache.pages.locked.hold(parent));
@@ -371,7 +374,6 @@ impl MountedFs {
             Errno::Stale => Errno::Stale,
             _ => self.gone(&target, errno),
         })?;
-        let exchange = flags.contains(RenameFlags::EXCHANGE);
         self.inodes.renamed(kernels.0, kernels.1, exchange);
         let at = |parent, (home, name): (InodeNo, &FileName)| NamedAt {
             parent,

@@ -368,6 +368,7 @@ mod tests {
                 new_name: name("y"),
                 flags,
                 known: Vec::new(),
+                returns: false,
             })
         };
         let operation = rename(RenameFlags::empty());

@@ -19,6 +19,8 @@ pub(super) struct OpenTable<O> {
     writers: HashMap<InodeNo, usize>,
     /// How many it is about to have.
     intended: HashMap<InodeNo, usize>,
+    /// The highest number with whose request a lease was given back.
+    returned: Option<OpenId>,
     ended: bool,
 }
 
@@ -72,6 +74,7 @@ impl<O: Clone> OpenTable<O> {
             opens: HashMap::new(),
             writers: HashMap::new(),
             intended: HashMap::new(),
+            returned: None,
             ended: false,
         }
     }
@@ -124,6 +127,13 @@ impl<O: Clone> OpenTable<O> {
                 Err(file)
             }
         }
+    }
+
+    /// A lease is given back with the request for `id`. Whether that is higher than all before.
+    pub(super) fn advance(&mut self, id: OpenId) -> bool {
+        let is_higher = Some(id) > self.returned;
+        self.returned = self.returned.max(Some(id));
+        is_higher
     }
 
     /// Ends what `begin` began, if no file came of it.

@@ -204,6 +204,7 @@ impl Mount {
             new_name: last.clone(),
             flags: RenameFlags::NOREPLACE,
             known: Vec::new(),
+            returns: false,
         };
         self.call(rename).await.map_err(|e| ("rename", e))?;
         let link = Link { file, parent: made.file.clone(), name: last.clone() };

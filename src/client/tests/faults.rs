@@ -61,6 +61,7 @@ fn every_operation() -> Vec<Operation> {
             new_name: name.clone(),
             flags: RenameFlags::empty(),
             known: Vec::new(),
+            returns: false,
         }
         .into(),
         Open { file: parent.clone(), open, access, flags, proof: None }.into(),
@@ -194,6 +195,7 @@ async fn workload(peers: &Peers, node: NodeId) -> Result<(), (Errno, &'static st
             new_name: name("c"),
             flags: RenameFlags::empty(),
             known: Vec::new(),
+            returns: false,
         }
         .into(),
         lock(LockKind::Unlock).into(),

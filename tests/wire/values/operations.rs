@@ -48,9 +48,9 @@ fn namespace() -> impl Strategy<Value = Operation> {
         .into()),
         (at(), known())
             .prop_map(|((parent, name), known)| RemoveDir { parent, name, known }.into()),
-        (at(), at(), rename_flags(), known()).prop_map(
-            |((parent, name), (new_parent, new_name), flags, known)| {
-                Rename { parent, name, new_parent, new_name, flags, known }.into()
+        (at(), at(), rename_flags(), known(), any::<bool>()).prop_map(
+            |((parent, name), (new_parent, new_name), flags, known, returns)| {
+                Rename { parent, name, new_parent, new_name, flags, known, returns }.into()
             }
         ),
         (file(), open(), access(), open_flags(), option::of(proof())).prop_map(

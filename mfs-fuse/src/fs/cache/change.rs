@@ -97,12 +97,14 @@ impl Changing {
         self.known.iter().map(|(file, _)| file.clone()).collect()
     }
 
-    /// The number of that file, if there is just one.
+    /// The number of the last of them.
     pub fn victim(&self) -> Option<InodeNo> {
-        match self.known[..] {
-            [(_, ino)] => Some(ino),
-            _ => None,
-        }
+        self.known.last().map(|(_, ino)| *ino)
+    }
+
+    /// Whether answers grant nothing on what it touches until it ends: not if it began without a session.
+    pub const fn bars_grants(&self) -> bool {
+        self.own.is_some()
     }
 
     fn reaching<const N: usize>(mut self, directories: [Reached<'_>; N]) -> Self {

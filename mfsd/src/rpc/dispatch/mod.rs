@@ -101,7 +101,7 @@ pub(super) struct Job<T: Tree> {
     fill: Option<InodeNo>,
     /// It opens a file for writing.
     intent: Option<WriteIntent<T>>,
-    /// Of the flags of an open, those that concern its answer.
+    /// Of the flags of an open, those that concern this request alone.
     hints: OpenFlags,
     /// Other writes wait for it.
     head: Option<Head<T>>,
@@ -145,8 +145,7 @@ impl<T: Tree> Dispatch<T> {
         let mut hints = OpenFlags::empty();
         if let Operation::Open(open) = &mut operation {
             self.admit_leased(session, &caller, open);
-            hints = open.flags & OpenFlags::HINTS;
-            open.flags -= hints;
+            hints = session.take_hints(open);
         }
         let job = Job {
             dispatch: Arc::clone(self),
@@ -373,7 +372,7 @@ impl<T: Tree> Job<T> {
         if std::mem::replace(&mut self.extended, true) {
             return Some(self);
         }
-        self.dispatch.take_back_handles(&self.session, &self.operation);
+        self.dispatch.take_back_handles(&self.session, &self.operation, self.hints);
         let effects = self.effects();
         let mut victims = self.dispatch.victims(&effects);
         let unnamed = victims.iter().filter(|(_, leases)| leases.contains(Leases::HANDLE));
