@@ -22,7 +22,7 @@ impl MountedFs {
             return false;
         }
         // Not waited for: pages that are on their way out no open is let use.
-        drop(self.cache.pages.forgo(key));
+        self.cache.pages.abandon(key, |ino| self.handles.is_open(ino));
         true
     }
 

@@ -202,6 +202,7 @@ impl Cache {
     /// Lets go of data whose leases have run out; to be called every [`pages::LOOK`](super::pages::LOOK).
     pub fn look(&self, now: Duration) {
         self.look_for_room(now);
+        self.pages.drop_abandoned();
         for (node, home) in self.behind.look(now) {
             if let Some(returns) = self.returns_of(node) {
                 returns.give_back(0, vec![(home, Leases::WRITE_BEHIND)]);

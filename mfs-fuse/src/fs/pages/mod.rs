@@ -11,7 +11,7 @@
 //! READs wait here until the lease is returned, unless they are of pages that are yet to be dropped: else
 //! a program that reads on and on would never let go.
 //!
-//! Lock order: `Pages::files` and `Pages::turns` are leaves, and held neither across an `.await` nor
+//! Lock order: `Pages::files`, `Pages::abandoned` and `Pages::turns` are leaves, and held neither across an `.await` nor
 //! while the kernel is told.
 
 mod base;
@@ -93,6 +93,8 @@ pub type Key = (NodeId, InodeNo);
 #[derive(Debug, Default)]
 pub struct Pages {
     files: Mutex<HashMap<Key, FilePages>>,
+    /// Those whose pages are to go by the next look, unless the kernel forgets them.
+    abandoned: Mutex<Vec<Key>>,
     kernel: OnceLock<Box<dyn PageCache>>,
     turns: Mutex<HashMap<NodeId, Arc<Semaphore>>>,
     /// The nodes that were not told yet that all is written back which was stored before they greeted anew.
@@ -223,7 +225,14 @@ impl Pages {
 
     /// The kernel's file `ino` is read to be kept through one more open, until that is dropped.
     pub fn keep(self: &Arc<Self>, key: Key, ino: InodeNo) -> Kept {
-        self.files.lock().entry(key).or_default().open(ino);
+        let mut files = self.files.lock();
+        let file = files.entry(key).or_default();
+        file.open(ino);
+        let works = file.take_up();
+        drop(files);
+        if works {
+            self.work(key);
+        }
         Kept { pages: Arc::clone(self), key }
     }
 

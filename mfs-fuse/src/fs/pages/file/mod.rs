@@ -276,14 +276,36 @@ impl FilePages {
 
     /// The same if its pages go by that, and nothing is under way with them: the caller must work on it then.
     pub(super) fn forgo_unused(&mut self) -> Option<oneshot::Receiver<()>> {
-        let is_used = self.is_open() || !self.fills.is_empty() || self.worked_on;
-        if is_used || !self.unasked || self.is_leased() {
+        if !self.is_unused() {
             return None;
         }
         match self.forgo() {
             Forgone::Pages(_, is_over) => Some(is_over),
             Forgone::Nothing | Forgone::Unasked(_) => None,
         }
+    }
+
+    /// The same, but nobody need work on it until [`Self::take_up`] or another call says so. Whether it is such a file.
+    pub(super) fn abandon(&mut self) -> bool {
+        let is_unused = self.is_unused() && self.is_settled();
+        if is_unused {
+            (self.unasked, self.phase) = (false, Phase::ToDrop);
+        }
+        is_unused
+    }
+
+    /// Whether it was abandoned and is still there: the caller must work on it then.
+    pub(super) fn take_up(&mut self) -> bool {
+        self.is_abandoned() && self.begin_work()
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.phase == Phase::ToDrop && !self.worked_on
+    }
+
+    fn is_unused(&self) -> bool {
+        let is_used = self.is_open() || !self.fills.is_empty() || self.worked_on;
+        !is_used && self.unasked && !self.is_leased()
     }
 
     /// All of it is to go, whatever protects it. Whether somebody must begin to work on it, and what is over when it is
@@ -378,7 +400,12 @@ impl FilePages {
 
     /// The kernel has forgotten one of its numbers, and the pages that it had under it.
     pub(super) fn forgotten(&mut self) {
-        self.unasked &= self.opens > 0 || self.numbers.len() > 1;
+        if self.opens == 0 && self.numbers.len() <= 1 {
+            self.unasked = false;
+            if self.is_abandoned() {
+                self.phase = Phase::Kept;
+            }
+        }
     }
 
     /// The numbers under which the kernel knows it.

@@ -269,3 +269,39 @@ fn a_reading_that_holds_up_the_dropping_for_a_return_is_not_asked_again() {
     assert_eq!(over.try_recv(), Err(oneshot::error::TryRecvError::Closed));
     assert!(file.is_settled() && !file.is_asked_back());
 }
+
+fn abandoned() -> FilePages {
+    let mut file = FilePages::default();
+    let began = begun(&mut file, FIRST);
+    assert!(!file.abandon(), "it is being read");
+    assert!(!file.end(Duration::ZERO, &began, Leases::HANDLE, &NONE));
+    assert!(file.abandon() && !file.is_settled() && !file.is_protected());
+    file
+}
+
+#[test]
+fn what_is_abandoned_and_forgotten_takes_no_work() {
+    let mut file = abandoned();
+    file.forgotten();
+    assert!(file.is_idle() && !file.take_up());
+    assert!(!held().abandon(), "its home would ask for it");
+}
+
+#[test]
+fn what_is_abandoned_is_dropped_for_whoever_comes_first() {
+    let comers: [fn(&mut FilePages) -> bool; 5] = [
+        FilePages::take_up,
+        FilePages::lost,
+        |file| file.empty().0,
+        |file| matches!(file.forgo(), Forgone::Pages(true, _)),
+        |file| {
+            let began = begun(file, FIRST);
+            file.end(LATE, &began, Leases::HANDLE, &NONE)
+        },
+    ];
+    for works in comers {
+        let mut file = abandoned();
+        assert!(works(&mut file) && !file.take_up());
+        assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [WHOLE]));
+    }
+}
