@@ -220,7 +220,7 @@ impl MountedFs {
         };
         let changed = if unseen { Leases::ATTRIBUTES } else { Leases::empty() };
         let own = Changing::begin(cache.clone(), &[(place.home, Leases::HANDLE | changed)]);
-        let flags = call.flags | self.forgo_to_write(request.asker, &place, &own).await?;
+        let flags = call.flags | self.forgo_to_write(request.asker, &place, &own).await;
         let (stamp, open) = (cache.stamp(), op::Open { flags, ..call.clone() });
         let answer = place.backing.call_leased(&request.origin(), open).await;
         let opened = answer.result.clone();

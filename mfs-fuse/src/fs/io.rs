@@ -91,7 +91,7 @@ impl MountedFs {
         let kind = if flags.contains(OpenFlags::TRUNCATE) {
             self.settle_closed(request.asker, (place.node, place.home)).await?;
             let own = self.change(place.node, place.home);
-            let returns = self.forgo_to_write(request.asker, &place, &own).await?;
+            let returns = self.forgo_to_write(request.asker, &place, &own).await;
             let call = op::Open { flags: flags | returns, ..call };
             let stamp = self.cache.node(place.node).stamp();
             let answer = place.backing.call_leased(&origin, call).await.map(attr_of);
@@ -211,6 +211,7 @@ impl MountedFs {
         let result = if pages {
             self.fill(open, &open.origin(asker), read).await
         } else {
+            self.pass_pages(open);
             self.read_once(open, asker, read).await
         };
         self.note_access(open);
@@ -299,6 +300,7 @@ impl MountedFs {
                 return Ok(size);
             }
         }
+        self.pass_pages(open);
         let _crossing = self.cache.pages.begin_write(key, offset, data.len()).await;
         self.settle_backlog(asker, open).await?;
         let number = open.bring_home(asker).await?;

@@ -2,11 +2,12 @@
 //!
 //! Not here: those of files that the kernel has forgotten (`forgotten`), and that of a writer who closes (`write_behind`).
 
-use mfs::types::{Errno, OpenFlags};
+use mfs::types::{Leases, OpenFlags};
 use mfs::wire::features;
 
 use super::backing::Backing;
 use super::cache::Changing;
+use super::handle_map::OpenFile;
 use super::pages::Key;
 use super::process::Asker;
 use super::write_behind::unless_killed;
@@ -28,25 +29,35 @@ impl MountedFs {
 
     /// The same for a file that is opened for writing: the flags that say so. Its pages are waited for, since no write is kept
     /// back beside them.
-    ///
-    /// # Errors
-    /// EINTR if who waits is killed.
     pub(super) async fn forgo_to_write(
         &self,
         asker: Asker,
         place: &Place,
         change: &Changing,
-    ) -> Result<OpenFlags, Errno> {
+    ) -> OpenFlags {
         let key = (place.node, place.home);
         let is_understood = matches!(place.backing, Backing::Remote(_))
             && self.cache.node(place.node).has(features::RETURNS);
         if !is_understood || !change.bars_grants() || self.uses_handle(key) {
-            return Ok(OpenFlags::empty());
+            return OpenFlags::empty();
         }
-        if let Some(forgone) = self.cache.pages.forgo(key) {
-            let _ = unless_killed(asker, forgone).await?; // dropped: they are gone
+        if let Some(forgone) = self.cache.pages.forgo(key)
+            && unless_killed(asker, forgone).await.is_err()
+        {
+            return OpenFlags::empty();
         }
-        Ok(OpenFlags::RETURNS)
+        OpenFlags::RETURNS
+    }
+
+    /// A file is read or written at its home. Beside leased pages nothing is kept back or read ahead, and those of a mapping
+    /// outlast it for as long as the kernel knows the file: so they go if nobody uses them.
+    pub(super) fn pass_pages(&self, open: &OpenFile) {
+        if open.writes_behind
+            && self.cache.pages.pass((open.node, open.home))
+            && let Some(returns) = self.cache.returns_of(open.node)
+        {
+            returns.give_back(0, vec![(open.home, Leases::DATA)]);
+        }
     }
 
     fn uses_handle(&self, key: Key) -> bool {

@@ -74,6 +74,11 @@ impl Pages {
         }
     }
 
+    /// See [`FilePages::pass`].
+    pub fn pass(&self, key: Key) -> bool {
+        self.files.lock().get_mut(&key).is_some_and(FilePages::pass)
+    }
+
     fn drop_in_turn(self: &Arc<Self>, key: Key) {
         if self.is_open(key) {
             self.work(key); // it may wait for a READ now, and the others must not

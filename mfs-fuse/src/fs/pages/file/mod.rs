@@ -43,6 +43,9 @@ const LEAST: Duration = Duration::from_millis(2);
 /// How long it is not asked again for a lease that is missed.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// So many calls pass unused pages by before those go: who reads or writes only a header is about to map the file.
+const PASSES: u8 = 4;
+
 /// One file.
 #[derive(Debug)]
 pub(super) struct FilePages {
@@ -62,6 +65,8 @@ pub(super) struct FilePages {
     opens: usize,
     /// Writes of this mount under way that pass the pages by.
     writes: usize,
+    /// Calls that have passed them by since it was opened last, while nobody used them.
+    passes: u8,
     /// The last READ that was under way during one, and may have brought what was there before it.
     crossed: FillNo,
     /// READs under way, as they were numbered.
@@ -158,6 +163,7 @@ impl Default for FilePages {
             losses: 0,
             opens: 0,
             writes: 0,
+            passes: 0,
             crossed: 0,
             fills: BTreeSet::new(),
             last_fill: 0,
@@ -359,6 +365,15 @@ impl FilePages {
         self.version.is_some() || self.held.contains(Leases::DATA_WRITE)
     }
 
+    /// A program reads or writes it past the pages. Whether their lease is worth less than it costs; says so once.
+    pub(super) fn pass(&mut self) -> bool {
+        if self.is_open() || !self.is_leased() {
+            return false;
+        }
+        self.passes = self.passes.saturating_add(1);
+        self.passes == PASSES
+    }
+
     /// A write is done.
     pub(super) const fn end_write(&mut self) {
         self.writes = self.writes.saturating_sub(1);
@@ -368,6 +383,7 @@ impl FilePages {
     /// It is read to be kept, through one more open of the kernel's file `ino`.
     pub(super) fn open(&mut self, ino: InodeNo) {
         self.opens += 1;
+        self.passes = 0;
         if !self.numbers.contains(&ino) {
             self.numbers.push(ino);
         }

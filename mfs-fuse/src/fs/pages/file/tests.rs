@@ -305,3 +305,14 @@ fn what_is_abandoned_is_dropped_for_whoever_comes_first() {
         assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [WHOLE]));
     }
 }
+
+#[test]
+fn pages_that_are_passed_by_go_unless_they_may_be_mapped() {
+    let mut file = held();
+    let goes = |file: &mut FilePages| (0..1_000).filter(|_| file.pass()).count();
+    file.open(InodeNo::FIRST);
+    assert_eq!(goes(&mut file), 0);
+    file.close();
+    assert!(!file.pass());
+    assert_eq!(goes(&mut file), 1);
+}
