@@ -46,8 +46,8 @@ pub enum Point {
     Drop,
     /// A mount opens a file of its own to preload it, and is about to answer itself.
     Preload,
-    /// A mount has taken a request to open a directory.
-    OpenDir,
+    /// A mount has taken a request for attributes; the operation is `Own` if one of its threads waits for those of a file.
+    GetAttr,
     /// The home of a job that moves is about to tell the new node to let it go.
     LetGo,
 }
@@ -154,7 +154,7 @@ impl Point {
         Self::Found,
         Self::Drop,
         Self::Preload,
-        Self::OpenDir,
+        Self::GetAttr,
         Self::LetGo,
     ];
 
@@ -181,7 +181,7 @@ impl fmt::Display for Point {
             Self::Found => "found",
             Self::Drop => "drop",
             Self::Preload => "preload",
-            Self::OpenDir => "opendir",
+            Self::GetAttr => "getattr",
             Self::LetGo => "let-go",
         })
     }

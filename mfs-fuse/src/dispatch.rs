@@ -60,6 +60,8 @@ impl fuser::Filesystem for Port {
         handle: Option<FileHandle>,
         reply: fuser::ReplyAttr,
     ) {
+        let whose = || if number != INodeNo::ROOT && asker(r).is_own() { "Own" } else { "" };
+        mfs::failpoint::reach(mfs::failpoint::Point::GetAttr, whose);
         self.tell_attr(asker(r), ino(number), handle.map(fh), reply);
     }
 
@@ -333,7 +335,6 @@ impl fuser::Filesystem for Port {
         _flags: fuser::OpenFlags,
         reply: fuser::ReplyOpen,
     ) {
-        mfs::failpoint::reach(mfs::failpoint::Point::OpenDir, || "");
         self.open_directory(asker(r), ino(number), reply);
     }
 

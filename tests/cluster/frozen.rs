@@ -64,13 +64,13 @@ fn a_guardian_ends_with_its_mount_and_is_replaced_if_it_ends_alone() {
     eventually("it is gone with the mount", LONG, || guardian().is_empty());
 }
 
-/// A mapped file grows, so the mount opens its top to ask itself how long that is; nobody else opens a directory before.
+/// A mapped file grows, so the mount asks itself how long that is.
 #[test]
 fn a_mount_that_is_killed_while_it_waits_for_itself_ends() {
     let cluster = Setup::nodes(2).up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));
     n2.run("seq 100000 >/data/f");
-    n1.run("umount /mfs && MFS_FAIL=opendir=kill mount /mfs");
+    n1.run("umount /mfs && MFS_FAIL=getattr:Own=kill mount /mfs");
     let mut loader = n1.command("python3");
     let mut loader =
         loader.args(["-c", LOADER, "/mfs/n2/data/f"]).stdout(Stdio::piped()).spawn().unwrap();

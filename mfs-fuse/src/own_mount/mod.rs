@@ -11,7 +11,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use mfs::types::InodeNo;
@@ -41,13 +41,13 @@ impl OwnMount {
     /// # Errors
     /// Those of statx(2).
     pub(crate) fn at(mountpoint: &Path) -> io::Result<Self> {
-        let (_, connection) = device(CWD, mountpoint)?;
+        let (_, connection) = device(mountpoint)?;
         Ok(Self { mountpoint: mountpoint.to_owned(), connection })
     }
 
     /// Whether the mount point leads to this mount still.
     pub(crate) fn is_in_place(&self) -> bool {
-        self.has(CWD, &self.mountpoint)
+        self.has(&self.mountpoint)
     }
 
     /// Has the kernel ask how long the file with this number is; says what it takes that to be then.
@@ -123,18 +123,21 @@ impl OwnMount {
         apart(&mut drop, || std::fs::symlink_metadata(self.mountpoint.join(name)).map(drop))
     }
 
+    /// open_by_handle_at(2) takes the mount by the working directory, or by a descriptor that is not O_PATH: to open and close
+    /// one would take two requests and a list of all nodes. Neither is kept, since it would hold the mount.
     fn open_as(&self, ino: InodeNo, how: OFlags) -> io::Result<OwnedFd> {
-        // Not O_PATH, which open_by_handle_at(2) refuses. Not kept: it would hold the mount.
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let mount = rustix::fs::open(&self.mountpoint, flags, Mode::empty())?;
-        if !self.has(&mount, Path::new("")) {
-            return Err(Errno::XDEV.into());
-        }
-        sys::open_by_number(mount.as_fd(), ino, how)
+        sys::unshare_directory()?;
+        let place = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        // A mount in the foreground may stand where root may not search.
+        let before = place(c".").or_else(|_| place(c"/"))?;
+        rustix::process::chdir(&self.mountpoint)?;
+        let opened = self.has(Path::new("")).then(|| sys::open_by_number(ino, how));
+        rustix::process::fchdir(before)?;
+        opened.ok_or(Errno::XDEV)?
     }
 
-    fn has(&self, from: impl AsFd, path: &Path) -> bool {
-        device(from, path).is_ok_and(|device| device == (0, self.connection))
+    fn has(&self, path: &Path) -> bool {
+        device(path).is_ok_and(|device| device == (0, self.connection))
     }
 }
 
@@ -158,9 +161,9 @@ fn apart(
 }
 
 /// The major and minor number of the file system that a path leads to, which is not asked.
-fn device(from: impl AsFd, path: &Path) -> io::Result<(u32, u32)> {
+fn device(path: &Path) -> io::Result<(u32, u32)> {
     let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT;
-    let stat = rustix::fs::statx(from, path, flags, StatxFlags::empty())?;
+    let stat = rustix::fs::statx(CWD, path, flags, StatxFlags::empty())?;
     Ok((stat.stx_dev_major, stat.stx_dev_minor))
 }
 
@@ -175,6 +178,14 @@ mod tests {
     use std::os::fd::AsRawFd;
 
     use super::*;
+
+    #[test]
+    fn who_finds_another_file_system_there_stands_where_he_stood() {
+        let before = std::env::current_dir().unwrap();
+        let gone = OwnMount { mountpoint: "/proc".into(), connection: 0 };
+        assert_eq!(gone.open(InodeNo::FIRST).unwrap_err().kind(), io::ErrorKind::CrossesDevices);
+        assert_eq!(std::env::current_dir().unwrap(), before);
+    }
 
     #[test]
     fn a_thread_apart_holds_nothing_open_and_closes_nothing_for_others() {

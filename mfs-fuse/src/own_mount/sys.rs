@@ -1,12 +1,13 @@
-//! open_by_handle_at(2) in a FUSE mount, and close_range(2).
+//! open_by_handle_at(2) in a FUSE mount, unshare(2) and close_range(2).
 #![allow(unsafe_code)]
 
 use std::ffi::{c_int, c_long};
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 
 use mfs::types::InodeNo;
 use rustix::fs::OFlags;
+use rustix::thread::UnshareFlags;
 
 /// `FILEID_INO64_GEN` of include/linux/exportfs.h: a number of 64 bits, the higher half first, and a generation.
 const KIND: c_int = 0x81;
@@ -20,15 +21,11 @@ struct Handle {
     generation: u32,
 }
 
-/// Opens the file of the mount that `mount` is open on (not O_PATH). Needs CAP_DAC_READ_SEARCH.
+/// Opens the file of the mount in which the thread stands. Needs CAP_DAC_READ_SEARCH.
 ///
 /// # Errors
 /// ESTALE if the kernel does not have it in memory.
-pub(super) fn open_by_number(
-    mount: BorrowedFd<'_>,
-    ino: InodeNo,
-    how: OFlags,
-) -> io::Result<OwnedFd> {
+pub(super) fn open_by_number(ino: InodeNo, how: OFlags) -> io::Result<OwnedFd> {
     let number = [(ino.get() >> 32) as u32, ino.get() as u32];
     // This mount gives all of its files the generation 0.
     let mut handle = Handle { len: 12, kind: KIND, number, generation: 0 };
@@ -36,7 +33,7 @@ pub(super) fn open_by_number(
     let fd = unsafe {
         libc::syscall(
             libc::SYS_open_by_handle_at,
-            c_long::from(mount.as_raw_fd()),
+            c_long::from(libc::AT_FDCWD),
             &raw mut handle,
             c_long::from((how | OFlags::CLOEXEC).bits()),
         )
@@ -46,6 +43,15 @@ pub(super) fn open_by_number(
     }
     // SAFETY: the call just returned this descriptor, and nobody else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
+}
+
+/// Gives the calling thread a working directory of its own. Each time: threads that it has begun share that.
+///
+/// # Errors
+/// Those of unshare(2).
+pub(super) fn unshare_directory() -> io::Result<()> {
+    // SAFETY: descriptors and memory stay shared.
+    Ok(unsafe { rustix::thread::unshare_unsafe(UnshareFlags::FS) }?)
 }
 
 /// Leaves the calling thread no descriptors but the standard streams; the other threads keep theirs.
