@@ -35,6 +35,9 @@ pub(super) const LATE: Duration = Duration::from_secs(5);
 /// Of so many files those are forgotten that are looked up again anyway.
 pub(super) const MANY: usize = 1_024;
 
+/// More names of one file are not looked through for each new one: stores of packages give some files thousands.
+const FEW: usize = 16;
+
 /// How long after it was told of a name the kernel has taken note of that for sure, unless the machine is very busy.
 const TAKEN: Duration = Duration::from_secs(1);
 
@@ -52,6 +55,7 @@ pub struct NamedAt {
 /// The files of one node, by their numbers there.
 #[derive(Debug, Default)]
 pub(super) struct Names {
+    /// The names of each are in the order of their stamps: what holds since the first holds for all.
     files: foldhash::HashMap<InodeNo, SmallVec<[Believed; 1]>>,
     /// The file that was found last by a name, by the hash of that and its directory. It may have lost the name since.
     by_name: HashMap<u64, InodeNo>,
@@ -115,9 +119,12 @@ impl Names {
         if self.files.len().max(self.by_name.len()) >= self.room.max(MANY) {
             self.sort_out(now);
         }
-        self.by_name.insert(self.key(believed.at.home, &believed.at.name), file);
+        let before = self.by_name.insert(self.key(believed.at.home, &believed.at.name), file);
         let names = self.files.entry(file).or_default();
-        names.retain(|other| other.until > now && other.at != believed.at);
+        // A name that another file has had meanwhile may be there twice then, which does no harm.
+        if names.len() <= FEW || before == Some(file) || names.len() == names.capacity() {
+            names.retain(|other| other.until > now && other.at != believed.at);
+        }
         names.push(believed);
     }
 
@@ -175,12 +182,16 @@ impl NodeCache {
         let mut inner = self.inner.lock();
         let Inner { holder, memory, names, .. } = &mut *inner;
         let Some(names) = names.files.get_mut(&file) else { return Vec::new() };
+        let is_kept = |name: &Believed| holder.has_kept(now, name.stamp, file, Leases::ATTRIBUTES);
+        if names.first().is_none_or(is_kept) {
+            return Vec::new();
+        }
         let awake = clock::now();
         names.retain(|name| name.until > awake);
         let is_leased = holder.holds(now, file, Leases::ATTRIBUTES);
         let mut doubts = Vec::new();
         for name in names.iter_mut().filter(|name| name.since >= since) {
-            if holder.has_kept(now, name.stamp, file, Leases::ATTRIBUTES) {
+            if is_kept(name) {
                 continue;
             }
             if !self.leads(now, (holder, memory), &name.at, file) {
@@ -189,6 +200,7 @@ impl NodeCache {
                 name.stamp = holder.stamp();
             }
         }
+        names.sort_by_key(|name| name.stamp);
         doubts
     }
 
@@ -225,6 +237,7 @@ impl NodeCache {
         if holder.has_kept(now, stamp, file, Leases::ATTRIBUTES) {
             let found = |at: &NamedAt| at.home == directory && at.name == *name;
             names.iter_mut().filter(|name| found(&name.at)).for_each(|name| name.stamp = stamp);
+            names.sort_by_key(|name| name.stamp);
         }
     }
 
@@ -303,6 +316,18 @@ mod tests {
         names.renamed(file, (at("f").home, &at("f").name), None);
         assert_eq!(of(&names, now), [at("h")]);
         assert_eq!(of(&names, now + SECOND), []);
+    }
+
+    #[test]
+    fn many_names_of_one_file_are_all_known_until_they_are_over() {
+        let (mut names, begin) = (Names::default(), clock::now());
+        for number in 0..5_000 {
+            let now = begin + SECOND / 100 * number;
+            let at = NamedAt { name: FileName::parse(number.to_string()).unwrap(), ..at("f") };
+            names.add(now, InodeNo::FIRST, Believed { at, ..believed("f", now) });
+            assert_eq!(names.of(now, InodeNo::FIRST).count(), 100.min(number as usize + 1));
+        }
+        assert!(names.files[&InodeNo::FIRST].len() <= 200);
     }
 
     #[test]
