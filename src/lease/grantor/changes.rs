@@ -126,8 +126,10 @@ impl Grantor {
         let mut found = merged(&with_all_kept_back(touches));
         for (ino, leases) in &change.announced {
             // What its session knows of it has stopped using; but what it has opened by itself stays open, and what
-            // its kernel keeps stays there.
-            let unused = *leases - (Leases::HANDLE | Leases::DATA_READ);
+            // its kernel keeps stays there. It goes on keeping back, too, which is in the way only where that is named.
+            let named = touches.iter().filter(|(other, _)| other == ino).map(|(_, named)| *named);
+            let kept_back = named.collect::<Leases>() & Leases::WRITE_BEHIND;
+            let unused = *leases - (Leases::HANDLE | Leases::DATA_READ | kept_back);
             found.entry(*ino).and_modify(|left| *left -= unused);
         }
         found.retain(|_, leases| !leases.is_empty());

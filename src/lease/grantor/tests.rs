@@ -208,6 +208,17 @@ fn who_comes_upon_what_he_keeps_back_himself_makes_no_file_restless() {
 }
 
 #[test]
+fn who_has_announced_a_change_is_asked_for_what_he_keeps_back_only_if_that_is_named() {
+    let mut grantor = grantor(None);
+    assert!(grant(&mut grantor, 0, 1, (ino(1), B)));
+    grantor.step(at(0), change(7, 1, &[(ino(1), Leases::CONTENTS)]));
+    let mut extend =
+        |found| grantor.step(at(0), Event::Extend { id: 7, touches: vec![(ino(1), found)] });
+    assert_eq!(extend(A), [Action::Admit(7)]);
+    assert_eq!(extend(B), [Action::Recall(session(1), 1, vec![(ino(1), B)])]);
+}
+
+#[test]
 fn when_anything_may_have_changed_all_is_asked_for() {
     let mut grantor = grantor(None);
     assert!(grant(&mut grantor, 0, 1, (ino(1), A)) && grant(&mut grantor, 0, 1, (ino(2), D)));

@@ -41,6 +41,11 @@ impl Coherence {
         self.is_any_kept_back() && self.has_holder(ino, keeps)
     }
 
+    /// Whether the kernel lets everybody wait who opens a file, since a session keeps back what is written there.
+    pub(in crate::rpc) fn is_guarded_alone(&self, ino: InodeNo) -> bool {
+        self.inner.lock().kept_back.files.contains_key(&ino)
+    }
+
     /// Has sessions return what they keep back of a file, or with `None` of all, and tell which locks they hold there. The
     /// files of which somebody does.
     pub(in crate::rpc) fn ask_back(&self, file: Option<InodeNo>) -> Vec<InodeNo> {

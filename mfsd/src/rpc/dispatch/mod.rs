@@ -5,6 +5,7 @@ mod batches;
 mod convoys;
 mod ending;
 mod entering;
+mod extending;
 mod filling;
 mod lines;
 mod locking;
@@ -97,6 +98,8 @@ pub(super) struct Job<T: Tree> {
     extended: bool,
     /// Others were in its way.
     has_waited: bool,
+    /// Its own session was asked for what it kept back of the file that it opens.
+    is_recalled: bool,
     /// The file whose data it reads to keep it.
     fill: Option<InodeNo>,
     /// It opens a file for writing.
@@ -159,6 +162,7 @@ impl<T: Tree> Dispatch<T> {
             change: None,
             extended: false,
             has_waited: false,
+            is_recalled: false,
             fill: None,
             intent: None,
             hints,
@@ -342,6 +346,8 @@ impl<T: Tree> Job<T> {
         let mut effects = Effects::of(&self.operation, past);
         // Who has just used the directory or the file would soon ask for that lease.
         effects.may_be_deferred &= !self.has_waited;
+        // Its client would not take it (`mfs::lease`, rule 4), nor be granted another with its writes.
+        effects.writes_through.take_if(|_| self.is_recalled);
         effects
     }
 
@@ -354,40 +360,18 @@ impl<T: Tree> Job<T> {
             self.finish(Err(Failure::File(late)), Executed::No);
         } else if self.given_up.as_ref().is_some_and(|(_, flag)| flag.load(Ordering::Acquire)) {
             self.finish(Err(Failure::File(Errno::Intr)), Executed::No);
+        } else if let (&Operation::Open(Open { open, .. }), None) =
+            (&self.operation, &self.sink.opening)
+        {
+            self.run_again(open);
         } else {
             let job = self.extend()?;
             match job.operation.clone() {
                 Operation::SetLock(lock) => job.run_lock(lock),
-                Operation::Open(open) if job.sink.opening.is_none() => job.run_again(open.open),
                 operation => return job.run_once(operation),
             }
         }
         None
-    }
-
-    /// Announces the files that it changes by their names. `None` if they have to be waited for: it then
-    /// comes again.
-    fn extend(mut self) -> Option<Self> {
-        let Some(id) = self.change.as_ref().map(ChangeHold::id) else { return Some(self) };
-        if std::mem::replace(&mut self.extended, true) {
-            return Some(self);
-        }
-        self.dispatch.take_back_handles(&self.session, &self.operation, self.hints);
-        let effects = self.effects();
-        let mut victims = self.dispatch.victims(&effects);
-        let unnamed = victims.iter().filter(|(_, leases)| leases.contains(Leases::HANDLE));
-        unnamed
-            .for_each(|(ino, _)| self.dispatch.coherence.ask_other_readers(self.session.id, *ino));
-        victims.extend(self.dispatch.opened_unasked(&effects));
-        victims.extend(self.dispatch.opened_alone(&effects));
-        drop(effects);
-        let intent = self.intent.as_ref();
-        victims.extend(intent.and_then(|intent| intent.kept(&self.dispatch.coherence)));
-        if victims.is_empty() {
-            return Some(self);
-        }
-        let coherence = Arc::clone(&self.dispatch.coherence);
-        coherence.extend(id, victims, self, Self::resume)
     }
 
     fn run_once(mut self, operation: Operation) -> Option<impl FnOnce() + use<T>> {
@@ -422,23 +406,6 @@ impl<T: Tree> Job<T> {
             }
         }
         None
-    }
-
-    /// Looks again when these have been returned.
-    fn look_again(mut self, kept_back: Vec<Touch>) {
-        let (coherence, session) = (Arc::clone(&self.dispatch.coherence), self.session.id);
-        let is_new = self.change.is_none();
-        let change = self.change.take().unwrap_or_else(|| coherence.change());
-        let id = change.id();
-        (self.change, self.extended) = (Some(change), true);
-        let announced = match is_new {
-            true => coherence.announce(id, session, Vec::new(), self, Self::submit),
-            false => Some(self),
-        };
-        let job = announced.and_then(|job| coherence.extend(id, kept_back, job, Self::submit));
-        if let Some(job) = job {
-            job.submit();
-        }
     }
 
     /// Executes it, with what may be remembered of the answer. Those of which it tells what they were before somebody
