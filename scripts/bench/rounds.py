@@ -1,6 +1,7 @@
 """One short round of scripts/bench-pairs, inside a node. A group gives its rows with their microseconds; what it leaves in its directory, the next round finds."""
 import contextlib
 import json
+import mmap
 import os
 import random
 import sqlite3
@@ -8,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from pathlib import Path
 
 import growth
 from place import run
@@ -274,6 +276,33 @@ def database(directory, _inputs):
     yield "a transaction of one row", asked(["INSERT INTO t VALUES(1)"] * 100, "small.db")
 
 
+def repeats(directory, _inputs):
+    """One file is used again and again. Each row has its own."""
+    def ask(name, statement):
+        with contextlib.closing(sqlite3.connect(name, isolation_level=None)) as base:
+            base.execute(statement).fetchall()
+
+    def save(name, pieces=1, sync=lambda _: None):
+        with open(name, "wb", buffering=0) as file:
+            file.writelines([bytes(100)] * pieces)
+            sync(file)
+
+    often = lambda act, count=60: growth.each(lambda _: act(), range(count))
+    os.chdir(directory)
+    for name, statement in [("query", "SELECT sum(i) FROM t"), ("insert", "INSERT INTO t VALUES(1)")]:
+        ask(name, "CREATE TABLE t AS WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9000) SELECT i FROM n")
+        yield f"sqlite: connect, {name}, close", often(lambda: ask(name, statement))
+    yield "overwrite a file by 20 writes and sync it", often(lambda: save("synced", 20, os.fsync))
+    yield "overwrite a file and read it", often(lambda: (save("read"), Path("read").read_bytes()))
+    yield "replace a file and read it", often(lambda: (save("new"), Path("new").replace("old").read_bytes()))
+    yield "open a log as Python does, and close it", often(lambda: open("log", "ab").close())
+    save("mapped")
+    with open("mapped", "r+b") as file, mmap.mmap(file.fileno(), 0) as pages:
+        pages[0] = 1
+    yield "write 100 bytes to a file that was once mapped", often(lambda: save("mapped", 500), 1) / 500
+    run("rm *")
+
+
 def shared(directory, inputs):
     """Files of a project as a member finds them: they are another's, and have an access control list and a label."""
     member, files = "setpriv --reuid 1000 --regid 1000 --groups 50", f"{directory}/a/b"
@@ -377,7 +406,8 @@ def mounts(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight}
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
+    "repeats": repeats}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

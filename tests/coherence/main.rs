@@ -35,6 +35,7 @@ mod opens;
 mod outcome;
 mod programs;
 mod races;
+mod repeats;
 mod rivals;
 mod sizes;
 mod stage;
@@ -84,6 +85,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("turns", turns::CASES),
     ("updates", updates::CASES),
     ("users", users::CASES),
+    ("repeats", repeats::CASES),
     ("rivals", rivals::CASES),
 ];
 
@@ -112,6 +114,7 @@ fn main() -> ExitCode {
                 | "trees"
                 | "access"
                 | "users"
+                | "repeats"
                 | "rivals"
                 | "symlinks"
         );

@@ -1,6 +1,6 @@
 //! Opens that clients make by themselves, over real streams: granted, asked back, and then told.
 
-use mfs::types::op::{Read, SetAttributes, Unlink};
+use mfs::types::op::{Read, Release, SetAttributes, Unlink};
 use mfs::types::{Leases, SetAttr};
 use mfs::wire::{Recall, ReturnLease};
 
@@ -103,6 +103,20 @@ async fn who_wants_to_write_waits_until_nobody_reads_unasked() {
     let recall = recalled(&mut second).await;
     give_back(&second, recall);
     assert_eq!(second.reply().await.id, write.id);
+}
+
+#[tokio::test]
+async fn a_lease_goes_back_with_an_open_but_not_with_its_late_twin() {
+    let (daemon, mut first, _) = world().await;
+    let returning = Open { flags: OpenFlags::RETURNS, ..writing(open(FILE, 3)) };
+    leases(&mut first, returning.clone()).await;
+    assert!(!daemon.tree.is_guarded(FILE));
+    first.call(Release { open: returning.open }).await.expect("it is open");
+    assert_eq!(leases(&mut first, open(FILE, 4)).await, BOTH);
+    let twin = first.ask(returning);
+    let recall = recalled(&mut first).await;
+    give_back(&first, recall);
+    assert_eq!(first.reply().await.id, twin.id);
 }
 
 /// Else the kernel would have the thread wait that does it, for a return that may need such a thread.
