@@ -323,6 +323,12 @@ impl Export {
         !self.tree.mounts.at_hand(key).is_some_and(|mount| mount.stays)
     }
 
+    /// The opposite, also of a file system that nobody has used lately. May block.
+    pub fn stays_mounted(&self, file: &FileId) -> bool {
+        let Ok(FileRef::Handle(key, _)) = self.tree.seal.unseal(file) else { return false };
+        self.tree.mounts.find(key).is_ok_and(|mount| mount.stays)
+    }
+
     /// What this kernel offers.
     pub fn abilities(&self) -> Abilities {
         self.tree.abilities

@@ -309,3 +309,43 @@ fn what_was_written_before_a_cut_does_not_undo_what_was_written_after_it() {
         assert_eq!(n2.run("head -c 3 /data/f"), "new");
     }
 }
+
+/// Writes three files on and on, each through one open, until it is told that their home is away.
+const WRITER: &str = "
+import os, threading, time
+with open('/tmp/writer', 'w') as file: print(os.getpid(), file=file)
+def write(name):
+    file = os.open('/mfs/n2/data/' + name, os.O_WRONLY | os.O_CREAT)
+    while True: os.pwrite(file, name.encode(), 0); time.sleep(0.01)
+for name in ('changed', 'removed', 'left'): threading.Thread(target=write, args=[name]).start()";
+
+/// The mount opens each again before it brings what it has kept back, and nobody else has them open then.
+#[test]
+fn what_was_kept_back_beyond_its_session_overwrites_nothing_of_local_processes() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    // A file system that mfsd holds: on another, what is removed does not outlast the session.
+    n2.run("echo 'none /data none noauto,x-mfs.hold 0 0' >>/etc/fstab");
+    n2.kill_daemon();
+    n2.start();
+    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+    let mut writer =
+        n1.command("python3").args(["-c", WRITER]).stderr(Stdio::null()).spawn().unwrap();
+    eventually("n1 keeps all of them back", LONG, || {
+        n2.try_run("grep -c 'LEASE.*WRITE' /proc/locks").stdout.trim() == "3"
+    });
+    n1.partition();
+    n2.run("cd /data && echo local >changed && cat removed && rm removed");
+    eventually("its session is over", LONG, || {
+        n2.daemon_figures()["mfs_server_sessions_expired_total"] != 0
+    });
+    n1.try_run("kill -KILL $(cat /tmp/writer)");
+    writer.wait().unwrap();
+    n1.heal();
+    eventually("both are kept apart", LONG, || {
+        assert_eq!(n2.run("cat /data/changed"), "local");
+        n2.try_run("cat /data/*conflict*").stdout == "changedremoved"
+    });
+    assert_eq!(n1.run("cd /mfs/n2/data && sync left && cat left*"), "left");
+    assert_eq!(n1.run("grep -c mfs-conflict /run/mfs/mfs-fuse.log"), "2", "once for each copy");
+}

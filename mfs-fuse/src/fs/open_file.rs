@@ -9,6 +9,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU32;
 
+use bytes::Bytes;
 use mfs::sync::Mutex;
 use mfs::types::op::LockHolder;
 use mfs::types::{
@@ -63,6 +64,8 @@ pub struct OpenFile {
     read_at: Mutex<Option<[Timestamp; 3]>>,
     /// What the kernel calls it as the owner of locks, once it has taken one.
     described: OnceLock<LockOwner>,
+    /// The conflict copy that the log has named last for it.
+    copy: Mutex<Option<Bytes>>,
     /// Why nothing can be done through it any more.
     lost: OnceLock<Errno>,
 }
@@ -144,7 +147,7 @@ impl OpenFile {
         opener: Opener,
         following: Option<Following>,
     ) -> Self {
-        let (listing, kept, job, read_at, described, lost) = Default::default();
+        let (listing, kept, job, read_at, described, copy, lost) = Default::default();
         Self {
             ino,
             home,
@@ -161,6 +164,7 @@ impl OpenFile {
             writes_behind: false,
             read_at,
             described,
+            copy,
             lost,
         }
     }
@@ -172,6 +176,11 @@ impl OpenFile {
         // Of what is used directly nobody tells when it was read.
         matches!(self.backing, Backing::Local(_))
             || self.read_at.lock().replace(times) != Some(times)
+    }
+
+    /// Bytes that were written through it are in this conflict copy. Whether they are the first.
+    pub fn note_copy(&self, copy: &Bytes) -> bool {
+        self.copy.lock().replace(copy.clone()).as_ref() != Some(copy)
     }
 
     /// Whose a lock is that is asked for through this open, `fh`. The kernel names a description by its address, which the next

@@ -123,6 +123,7 @@ impl MountedFs {
     async fn write_backlog(&self, key: Key) {
         let node = key.0;
         tracing::info!(node = %node.short(), "stored bytes are kept here until the node is back");
+        let mut logged = None;
         while let Some(Piece { handle, offset, data, known }) = self.backlog.first(key) {
             let Some(open) = handle.as_open() else { return };
             let nobody = Asker::on_behalf_of(open.caller());
@@ -132,7 +133,9 @@ impl MountedFs {
                     continue;
                 }
                 Err(errno) => {
-                    note_loss(open, offset, errno);
+                    if logged.replace(errno) != Some(errno) {
+                        note_loss(open, offset, errno);
+                    }
                     self.conflicts.owe(key, self.handles.writers_of(open.node, open.home), errno);
                 }
                 Ok(()) => {}
@@ -164,15 +167,17 @@ impl MountedFs {
         Ok(())
     }
 
-    fn note_conflict(&self, open: &OpenFile, copy: &[u8]) {
+    fn note_conflict(&self, open: &OpenFile, copy: &Bytes) {
         MOUNT_WRITES_APART.add_one();
         let opens = self.handles.writers_of(open.node, open.home);
-        tracing::warn!(
-            node = %open.node.short(),
-            "{} there holds what was written here: others had changed the file while this \
-             mount was away; who has it open is told EIO",
-            String::from_utf8_lossy(copy)
-        );
+        if open.note_copy(copy) {
+            tracing::warn!(
+                node = %open.node.short(),
+                "{} there holds what was written here: others had changed the file while this \
+                 mount was away; who has it open is told EIO",
+                String::from_utf8_lossy(copy)
+            );
+        }
         self.conflicts.owe((open.node, open.home), opens, Errno::Io);
     }
 

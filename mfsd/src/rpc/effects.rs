@@ -169,7 +169,9 @@ impl<'a> Effects<'a> {
                 let plain = op.access == Access::Read && OpenFlags::HARMLESS.contains(asked);
                 effects.opens_to_read = plain.then_some(op.open);
                 effects.opens = Some(&op.file);
-                effects.writes_through = writes_behind(op.access, op.flags).then_some(op.open);
+                // Who takes an open again does not look for a lease, and could not return it before he has taken all.
+                let is_leased = op.proof.is_none() && writes_behind(op.access, op.flags);
+                effects.writes_through = is_leased.then_some(op.open);
                 effects.writing_past(past.then_some(op.open))
             }
             Operation::Create(op) => {
@@ -186,7 +188,8 @@ impl<'a> Effects<'a> {
             }
             Operation::Write(op) => {
                 // What is written back was kept back under a lease of before.
-                let writes_through = (!op.returns && !op.pages).then_some(op.open);
+                let is_new = !op.pages && op.known.is_none();
+                let writes_through = (is_new && !op.returns).then_some(op.open);
                 Self { writes_through, ..Self::of_data(op.open) }
             }
             Operation::Fallocate(op) => Self::of_data(op.open),

@@ -290,9 +290,8 @@ impl Tree for ExportTree {
     }
 
     fn anchor(&self, open: &OpenFile) -> Option<Anchor> {
-        let file = open.file();
         // What lies elsewhere would keep its file system from being unmounted.
-        let kept = (!self.export.may_be_unmounted(file)).then(|| open.anchor()).flatten()?;
+        let kept = self.export.stays_mounted(open.file()).then(|| open.anchor()).flatten()?;
         Some(Anchor::new(LetGo { pool: self.pool.clone(), kept: Some(kept) }))
     }
 

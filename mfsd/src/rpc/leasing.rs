@@ -156,6 +156,7 @@ impl<T: Tree> Dispatch<T> {
         // After that: who opens it from now on is noticed.
         self.look_beside(ino, &file);
         let open = session.opens.lock().find(open);
+        let open = open.inspect(|open| self.settle_writer(session, open));
         let version = open.as_ref().and_then(|open| T::version_of(open).ok());
         // Before it is read: who writes it from now on waits until what is kept of it is returned.
         let guarding = open.as_ref().and_then(|open| self.guard_pages(session, &watched, open));
@@ -310,7 +311,7 @@ impl<T: Tree> Dispatch<T> {
         };
         let told = opened.into_iter().chain(&telling.changed).find(|attr| attr.ino == ino)?;
         let version = DataVersion::of(told);
-        let guard = self.tree.guard_alone(&open)?;
+        let guard = self.guard_writer(session, &open, version)?;
         let written = Some((version, T::path_of(&open)));
         Some(Wish { touch: (ino, Leases::WRITE_BEHIND), guard: Some(guard), written })
     }

@@ -21,8 +21,8 @@ use super::effects::Effects;
 use super::open_table::Held;
 use super::run::Answer;
 use super::session::{Owner, Session};
-use super::tree::Tree;
-use super::writers::Judgement;
+use super::tree::{Guard, Tree};
+use super::writers::{Judgement, Turn};
 
 /// A write through an open file.
 struct Target<'a, T: Tree> {
@@ -62,6 +62,48 @@ impl<T: Tree> Dispatch<T> {
         }
     }
 
+    /// To be called before a session may be granted a lease to write a file unseen ([`Writers::settle`]). May block.
+    ///
+    /// [`Writers::settle`]: super::writers::Writers::settle
+    pub(super) fn settle_writer(&self, session: &Session<T>, open: &T::Open) {
+        if let Some(turn) = self.unsettled(session, open) {
+            let _alone = turn.write();
+            self.settle_in_turn(session, open);
+        }
+    }
+
+    /// The same, and guards the file for a session that is `told` this version and may then keep back what it writes.
+    pub(super) fn guard_writer(
+        &self,
+        session: &Session<T>,
+        open: &T::Open,
+        told: DataVersion,
+    ) -> Option<Guard> {
+        let Some(turn) = self.unsettled(session, open) else { return self.tree.guard_alone(open) };
+        // First: who has the turn may open the file again, and would wait for a guard that nobody can be asked for.
+        let _alone = turn.write();
+        let guard = self.tree.guard_alone(open)?;
+        self.settle_in_turn(session, open);
+        // If it was changed since, the new bytes would be taken for those of the lost lease.
+        let new = self.coherence.writers.judge(&session.owner, T::file_of(open).1, told, |_| true);
+        (new != Judgement::Changed).then_some(guard)
+    }
+
+    /// The turn of a file, if the session is a writer of it that has lost its lease.
+    fn unsettled(&self, session: &Session<T>, open: &T::Open) -> Option<Turn> {
+        let (writers, ino) = (&self.coherence.writers, T::file_of(open).1);
+        let is_lost =
+            writers.has(&session.owner, ino) && !self.coherence.may_store(session.id, ino);
+        is_lost.then(|| writers.turn(ino))
+    }
+
+    fn settle_in_turn(&self, session: &Session<T>, open: &T::Open) {
+        if let Ok(version) = T::version_of(open) {
+            let ino = T::file_of(open).1;
+            self.coherence.writers.settle(&session.owner, ino, version, T::is_removed(open));
+        }
+    }
+
     /// Keeps the files there that a session had open, and had stored into when it was lost.
     pub(super) fn anchor(&self, owner: &Owner, opens: &[Held<T::Open>]) {
         let writers = &self.coherence.writers;
@@ -90,7 +132,7 @@ impl<T: Tree> Dispatch<T> {
             let (by, place) = (self.name_of(session.owner.node), place.unwrap_or_default());
             tracing::error!(
                 "{}: what {by} had stored in it and not written, if anything, is lost: it was removed, and mfsd was \
-                 restarted",
+                 restarted or does not hold its file system (x-mfs.hold in /etc/fstab)",
                 place.display()
             );
         }
@@ -242,6 +284,9 @@ impl<T: Tree> Dispatch<T> {
 
     fn judge(&self, target: &Target<'_, T>, known: DataVersion) -> Judgement {
         let holds = |session: SessionId| self.coherence.may_store(session, target.ino);
+        if !holds(target.session.id) {
+            self.coherence.writers.doubt(&target.session.owner, target.ino);
+        }
         self.coherence.writers.judge(&target.session.owner, target.ino, known, holds)
     }
 

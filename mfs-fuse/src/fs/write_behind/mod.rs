@@ -140,7 +140,10 @@ impl WriteBehind {
         let mut files = self.files.lock();
         // Under the lock: a recall finds it here, or has been taken note of there.
         let now = since_boot();
-        if node.holds_back(now, stamp, attr.ino) {
+        // What is left of a lost lease goes home with the version that it was written over.
+        let is_left =
+            files.get(&(home, attr.ino)).is_some_and(|file| !file.leased && file.batch.is_some());
+        if !is_left && node.holds_back(now, stamp, attr.ino) {
             let (known, turn) = (DataVersion::of(attr), Arc::default());
             let new = || File {
                 leased: true,
@@ -157,6 +160,12 @@ impl WriteBehind {
             let file = files.entry((home, attr.ino)).or_insert_with(new);
             (file.leased, file.known, file.used) = (true, known, now);
             (file.attr, file.is_length_taken) = (Some(attr.clone()), false);
+            return;
+        }
+        drop(files);
+        // Else its home would guard the file until it is closed, and grant no other.
+        if let Some(returns) = self.fs.get().and_then(|fs| fs.upgrade()?.cache.returns_of(home)) {
+            returns.give_back(0, vec![(attr.ino, Leases::WRITE_BEHIND)]);
         }
     }
 
@@ -305,7 +314,8 @@ impl WriteBehind {
     /// Something was written, whereby the file got this version, and is like this, if that is known.
     fn wrote(&self, key: Key, version: Option<DataVersion>, attr: Option<&Attr>) {
         if let Some(file) = self.files.lock().get_mut(&key) {
-            file.known = version.or_else(|| attr.map(DataVersion::of)).unwrap_or(file.known);
+            let seen = attr.filter(|_| file.leased).map(DataVersion::of);
+            file.known = version.or(seen).unwrap_or(file.known);
             if version.is_none() {
                 file.seen = None; // nobody knows what has become of it
             }

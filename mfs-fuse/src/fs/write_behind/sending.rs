@@ -71,7 +71,9 @@ impl MountedFs {
         }
         own.end(since_boot(), &answer);
         let made = answer.result.as_ref().ok().and_then(|written| written.version);
-        self.cache.behind.wrote(key, made, attr_in(&answer.changed, key.1));
+        // What others have made of it must not pass for what the next bytes were written over.
+        let is_apart = results.iter().flatten().any(|written| written.apart.is_some());
+        self.cache.behind.wrote(key, made, attr_in(&answer.changed, key.1).filter(|_| !is_apart));
         self.carried(open, nobody, bytes);
         for (pieces, result) in parts.into_iter().zip(results) {
             self.has_sent(&handle, result, pieces, known);

@@ -36,7 +36,7 @@ impl<T: Tree> Dispatch<T> {
         let reading = self.coherence.begin_reading();
         let watched = self.tree.watch(&[(file, Some(FileKind::Regular))]);
         let attr = T::attr_of_open(&open).ok().filter(|_| T::covers(&watched, ino))?;
-        let guard = self.tree.guard_alone(&open)?;
+        let guard = self.guard_writer(session, &open, DataVersion::of(&attr))?;
         self.notice();
         let wishes = [(ino, Leases::ATTRIBUTES), (ino, Leases::WRITE_BEHIND)];
         let granted = reading.grant_guarded(session.id, None, &wishes, Some(guard));

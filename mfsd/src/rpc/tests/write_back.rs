@@ -110,6 +110,29 @@ async fn a_write_of_its_own_does_not_hide_what_a_local_process_has_written_befor
     assert!(written(&mut client, stored(b"mine", known)).await.apart.is_some());
 }
 
+/// As on a file system that cannot be watched.
+#[tokio::test]
+async fn what_a_local_process_has_written_unnoticed_is_not_overwritten() {
+    let daemon = daemon();
+    let (client, session, known) = storer(&daemon).await;
+    let mut client = come_back(&daemon, client, session).await;
+    daemon.tree.make(FILE, b"theirs");
+    assert!(written(&mut client, stored(b"mine", known)).await.apart.is_some());
+}
+
+#[tokio::test]
+async fn a_new_lease_does_not_vouch_for_what_was_stored_under_a_lost_one() {
+    let daemon = daemon();
+    let (client, session, known) = storer(&daemon).await;
+    let mut client = come_back(&daemon, client, session).await;
+    daemon.tree.make(FILE, b"theirs");
+    let read = client.call(Read { open: id(1), offset: 0, size: 8, pages: true }).await;
+    let Ok(Outcome::Data(read)) = read else { panic!("not read: {read:?}") };
+    let new = read.version.expect("it comes with the lease");
+    assert!(written(&mut client, stored(b"old", known)).await.apart.is_some());
+    assert!(written(&mut client, stored(b"new", new)).await.apart.is_none());
+}
+
 #[tokio::test]
 async fn what_is_written_before_the_lease_is_returned_is_in_order() {
     let daemon = daemon();

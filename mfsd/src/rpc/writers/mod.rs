@@ -141,6 +141,33 @@ impl Writers {
         });
     }
 
+    /// A writer that has lost its lease may be granted another, under which nobody looks any more: so it is settled now whether
+    /// what it has left of the first may still be written. The file has this version; to be called alone in its turn.
+    pub(super) fn settle(
+        &self,
+        owner: &Owner,
+        ino: InodeNo,
+        version: DataVersion,
+        is_removed: bool,
+    ) {
+        self.change(ino, |file| {
+            let Some(Writer { known, .. }) = file.find(owner) else { return };
+            let is_changed =
+                known.others == Others::Changed || !version.is_same_data(&known.latest);
+            if is_changed || is_removed && !known.removed {
+                (known.since, known.latest, known.renewed) = (version, version, true);
+            }
+            if known.others == Others::Perhaps {
+                known.others = Others::Nothing;
+            }
+        });
+    }
+
+    /// A writer has no lease. Not all that is done beside this daemon is noticed, or at once: the version must tell.
+    pub(super) fn doubt(&self, owner: &Owner, ino: InodeNo) {
+        self.change(ino, |file| file.find(owner).map_or((), |writer| writer.known.doubt()));
+    }
+
     /// A client has returned the lease that it had at that time: all that it had stored is written. It may have got
     /// another one since.
     pub(super) fn returned(&self, session: SessionId, ino: InodeNo, at: Duration) {
@@ -455,7 +482,9 @@ impl Inner {
     }
 
     fn forget_if_empty(&mut self, ino: InodeNo) {
-        if self.files.get(&ino).is_some_and(|file| file.writers.is_empty()) {
+        // Who is about to become a writer has its turn, and others must find the same.
+        let is_unused = |file: &File| file.writers.is_empty() && Arc::strong_count(&file.turn) == 1;
+        if self.files.get(&ino).is_some_and(is_unused) {
             self.files.remove(&ino);
         }
     }

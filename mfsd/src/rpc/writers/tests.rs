@@ -94,6 +94,37 @@ fn a_lease_that_is_granted_again_after_nobody_did_anything_is_one() {
 }
 
 #[test]
+fn a_new_lease_does_not_hide_what_was_done_while_there_was_none() {
+    let renamed = DataVersion { ctime: version(2).ctime, ..version(1) };
+    for (found, is_removed, old) in [
+        (renamed, false, Judgement::Unchanged),
+        (renamed, true, Judgement::Changed),
+        (version(2), false, Judgement::Changed),
+    ] {
+        let (writers, a) = writer();
+        let judged = |known| writers.judge(&a, INO, known, |_| true);
+        writers.doubt(&a, INO);
+        writers.settle(&a, INO, found, is_removed);
+        assert_eq!(judged(version(1)), old, "the lease counts before it is noted here");
+        writers.granted(NOW, (a, session(1)), INO, found, None);
+        assert_eq!([version(1), found].map(judged), [old, Judgement::Unchanged]);
+        assert!(writers.wrote(&a, INO, Some(version(3))), "no doubt is left");
+    }
+}
+
+#[test]
+fn a_file_without_writers_has_one_turn_while_that_is_used() {
+    let (writers, a) = writer();
+    writers.left(&a);
+    let turn = writers.turn(INO);
+    writers.doubt(&a, INO);
+    assert!(Arc::ptr_eq(&turn, &writers.turn(INO)));
+    drop(turn);
+    writers.rest(NOW, |_, _| false);
+    assert!(writers.is_empty());
+}
+
+#[test]
 fn one_copy_takes_what_one_lease_stored() {
     let (writers, a) = writer();
     writers.change_by(Some(&owner(2)), INO);
