@@ -349,3 +349,35 @@ fn what_was_kept_back_beyond_its_session_overwrites_nothing_of_local_processes()
     assert_eq!(n1.run("cd /mfs/n2/data && sync left && cat left*"), "left");
     assert_eq!(n1.run("grep -c mfs-conflict /run/mfs/mfs-fuse.log"), "2", "once for each copy");
 }
+
+/// Stores into 2,000 pages, and then reads others that it has not seen yet.
+const ROAMER: &str = "
+import mmap, os, time
+there = mmap.mmap(os.open('/mfs/n2/data/f', os.O_RDWR), 0)
+for page in range(2000): there[page << 12] = ord('m')
+there.madvise(mmap.MADV_RANDOM)
+open('/tmp/stored', 'w').close()
+for place in range(16 << 20, len(there), 1 << 20):
+    if os.path.exists('/tmp/go'): break
+    there[place]; time.sleep(0.005)";
+
+/// Each of those readings is answered with a new lease, and with the version that others have made.
+#[test]
+fn what_was_stored_overwrites_nothing_for_being_read_on() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("truncate -s 64G /data/f");
+    let mut roamer = n1.command("python3").args(["-c", ROAMER]).spawn().unwrap();
+    eventually("it has stored", LONG, || n1.try_run("test -e /tmp/stored").status.success());
+    n1.stop();
+    // Returns when n1's lease is over.
+    n2.run("dd if=/dev/zero of=/mfs/n2/data/f bs=1M count=8 conv=notrunc status=none");
+    n1.start();
+    let stored = |file| n2.try_run(&format!("head -c 8M {file} | tr -cd m")).stdout.len();
+    eventually("all is kept apart", LONG, || {
+        assert_eq!(stored("/data/f"), 0, "pages that were overwritten");
+        stored("-q /data/*conflict*") == 2_000
+    });
+    n1.run("touch /tmp/go");
+    assert!(roamer.wait().unwrap().success());
+}

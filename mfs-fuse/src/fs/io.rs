@@ -335,7 +335,7 @@ impl MountedFs {
         }
         own.end(since_boot(), &answer);
         let written = answer.result?;
-        self.cache.pages.wrote(key, written.version);
+        self.cache.pages.wrote(key, None, written.version);
         self.inodes.reaches(open.ino, offset.saturating_add(written.size.into()));
         self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
         Ok(written.size)

@@ -160,7 +160,7 @@ impl MountedFs {
         let write = op::Write { pages: true, known, ..op::Write::new(number, offset, data) };
         let written = self.change_data(open, asker, write).await?;
         self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
-        self.cache.pages.wrote((open.node, open.home), written.version);
+        self.cache.pages.wrote((open.node, open.home), known, written.version);
         if let Some(copy) = written.apart {
             self.note_conflict(open, &copy);
         }

@@ -344,12 +344,15 @@ impl Pages {
         }
     }
 
-    /// A write of this client has made this version, and nobody else any since its lease.
-    pub fn wrote(&self, key: Key, version: Option<DataVersion>) {
+    /// A write of this client has made this version, and nobody else any since its lease; `known` went with it.
+    pub fn wrote(&self, key: Key, known: Option<DataVersion>, version: Option<DataVersion>) {
         if version.is_some()
             && let Some(file) = self.files.lock().get_mut(&key)
         {
-            file.knows(version);
+            match known {
+                Some(_) => file.wrote_back(version),
+                None => file.knows(version),
+            }
         }
     }
 

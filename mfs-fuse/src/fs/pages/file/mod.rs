@@ -246,8 +246,16 @@ impl FilePages {
         stored
     }
 
-    /// Takes note of a version that nobody but this client has made since it holds the lease to store.
+    /// Takes note of a version that nobody but this client has made since it holds the lease to store. After a loss the home
+    /// speaks of a new lease: pages of the old one would overwrite with that version what others have written between the two.
     pub(super) fn knows(&mut self, version: Option<DataVersion>) {
+        if self.held.contains(Leases::DATA_WRITE) {
+            self.wrote_back(version);
+        }
+    }
+
+    /// The home has taken pages that went with their version, be it of a lost lease, and they have made this one.
+    pub(super) fn wrote_back(&mut self, version: Option<DataVersion>) {
         let stores = self.may_be_stored_into();
         let known = |known: DataVersion| version.is_some_and(|new| new.ctime < known.ctime);
         if stores && version.is_some() && !self.version.is_some_and(known) {
@@ -448,7 +456,7 @@ impl FilePages {
     pub(super) fn next(&mut self, now: Duration) -> Step {
         self.dropping.clear();
         if self.phase == Phase::Dropping {
-            self.version = None;
+            self.forget_version();
             self.phase = if self.is_asked_back() { Phase::Finishing } else { Phase::Kept };
         }
         self.settled();
@@ -475,6 +483,7 @@ impl FilePages {
             Phase::Kept | Phase::Dropping | Phase::Finishing => {
                 let returned = self.recalls.iter().map(|(_, leases, _)| *leases);
                 self.held = returned.fold(self.held, |held, leases| held - leases);
+                self.forget_version();
                 self.phase = Phase::Kept;
                 self.worked_on = false;
                 self.waiting.clear(); // wakes them
@@ -482,6 +491,11 @@ impl FilePages {
                 Step::Return(std::mem::take(&mut self.recalls))
             }
         }
+    }
+
+    /// All that was stored is written. While the lease lasts more may be, also into pages that come without a version.
+    fn forget_version(&mut self) {
+        self.version.take_if(|_| !self.held.contains(Leases::DATA_WRITE));
     }
 
     /// Whether nothing protects what is answered without a lease to a READ.

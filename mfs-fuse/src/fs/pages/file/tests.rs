@@ -141,12 +141,13 @@ fn what_is_stored_under_a_lease_goes_with_the_latest_version_also_when_it_is_los
     file.knows(None);
     assert_eq!(known(&mut file), version(3), "answers overtake each other");
     assert!(file.lost());
-    assert_eq!(known(&mut file), version(3));
     file.knows(version(4));
+    assert_eq!(known(&mut file), version(3), "others may have made that");
+    file.wrote_back(version(4));
     assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [WHOLE]));
     assert_eq!(known(&mut file), version(4), "it is being written back");
     assert!(matches!(file.next(LATE), Step::Return(..)));
-    file.knows(version(5));
+    file.wrote_back(version(5));
     assert_eq!(known(&mut file), None, "all of it is written");
 }
 
@@ -161,6 +162,15 @@ fn what_was_read_after_the_loss_is_told_from_what_was_stored_before() {
     let all = file.stored(0, &pages.into());
     let before = Stored { piece: 0..4096, known: version(1) };
     assert_eq!(all, [before, Stored { piece: 4100..4101, known: None }]);
+}
+
+#[test]
+fn the_version_stays_as_long_as_the_lease() {
+    let mut file = stored_into();
+    assert!(file.empty().0);
+    assert!(matches!(file.next(LATE), Step::Drop(..)));
+    assert!(matches!(file.next(LATE), Step::Return(..)));
+    assert_eq!(known(&mut file), version(1));
 }
 
 #[test]
