@@ -85,15 +85,16 @@ impl Backlog {
         self.inner.lock().files.get(&key)?.pieces.front().cloned()
     }
 
-    /// That was written.
-    pub(super) fn done(&self, key: Key) {
+    /// That was written; whether more is left. After the last its writer must not look again: what comes then has another.
+    pub(super) fn done(&self, key: Key) -> bool {
         let mut inner = self.inner.lock();
-        let Some(file) = inner.files.get_mut(&key) else { return };
-        let piece = file.pieces.pop_front();
-        if file.pieces.is_empty() {
+        let Some(file) = inner.files.get_mut(&key) else { return false };
+        let (piece, is_last) = (file.pieces.pop_front(), file.pieces.is_empty());
+        if is_last {
             inner.files.remove(&key);
         }
         inner.bytes -= piece.map_or(0, |piece| piece.data.len());
+        !is_last
     }
 
     /// Waits until nothing of the file is left.
@@ -151,7 +152,7 @@ mod tests {
         for data in [&b"one"[..], b"two"] {
             assert!(tokio::select! { biased; () = &mut settled => false, () = async {} => true });
             assert_eq!(backlog.first(key()).unwrap().data, data);
-            backlog.done(key());
+            assert_eq!(backlog.done(key()), data == b"one");
         }
         settled.await;
         assert!(!backlog.has(key()) && backlog.first(key()).is_none());

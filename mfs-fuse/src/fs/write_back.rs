@@ -140,7 +140,9 @@ impl MountedFs {
                 }
                 Ok(()) => {}
             }
-            self.backlog.done(key);
+            if !self.backlog.done(key) {
+                return;
+            }
         }
     }
 
