@@ -381,3 +381,21 @@ fn what_was_stored_overwrites_nothing_for_being_read_on() {
     n1.run("touch /tmp/go");
     assert!(roamer.wait().unwrap().success());
 }
+
+#[test]
+fn who_has_removed_one_name_has_not_given_up_what_he_stores() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("cd /data && echo .... >f && ln f second");
+    let program = "import mmap, os; os.chdir('/mfs/n2/data')
+there = mmap.mmap(os.open('f', os.O_RDWR), 0); there[0]
+os.unlink('second'); there[:4] = b'mine'; print('begun', flush=True); input()";
+    n1.run_paused(program, &[], || {
+        n1.stop();
+        n2.run("cd /mfs/n2/data && cat f && rm f");
+        n1.start();
+    });
+    eventually("it is kept apart", LONG, || {
+        n2.try_run("cat /data/*conflict*").stdout.trim() == "mine"
+    });
+}

@@ -190,7 +190,12 @@ impl<T: Tree> Dispatch<T> {
         if removes && answer.is_ok() {
             // What is only moved keeps the right to be open.
             let removed = victims.iter().filter(|(_, leases)| leases.contains(Leases::HANDLE));
-            removed.for_each(|(ino, _)| writers.removed_by(owner, *ino));
+            for (ino, _) in removed.filter(|(ino, _)| writers.has(owner, *ino)) {
+                let open = session.opens.lock().of_file(*ino);
+                if open.is_none_or(|open| T::is_removed(&open)) {
+                    writers.removed_by(owner, *ino);
+                }
+            }
         }
         answer
     }

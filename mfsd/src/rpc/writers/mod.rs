@@ -333,7 +333,7 @@ impl Writers {
         });
     }
 
-    /// A client has taken a name of the file away itself: it knows that it is gone.
+    /// A client has taken the last name of the file away itself: it knows that it is gone.
     pub(super) fn removed_by(&self, owner: &Owner, ino: InodeNo) {
         self.change(ino, |file| {
             if let Some(writer) = file.find(owner) {
