@@ -235,6 +235,8 @@ operations! {
         known: Vec<FileId>,
         /// The client has none of those open, and gives back the lease to open them by itself.
         returns: bool,
+        /// A program was answered before this was sent, and the file had this version then: EIO if others have come between.
+        seen: Option<DataVersion>,
     } -> Done(());
 
     /// Removes an empty directory. Class: write on the directory. Not to be repeated.

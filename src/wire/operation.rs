@@ -86,6 +86,7 @@ impl From<Operation> for Body {
                 name: raw_name(&o.name),
                 known: o.known.iter().map(raw_file).collect(),
                 returns: o.returns,
+                seen: o.seen.map(Into::into),
             }),
             Operation::RemoveDir(o) => Self::RemoveDir(v1::RemoveDir {
                 parent: raw_file(&o.parent),
@@ -280,6 +281,7 @@ impl TryFrom<Body> for Operation {
                 name: field::name("unlink.name", o.name)?,
                 known: decode_known("unlink.known", &o.known)?,
                 returns: o.returns,
+                seen: o.seen.map(TryInto::try_into).transpose()?,
             }
             .into(),
             Body::RemoveDir(o) => op::RemoveDir {

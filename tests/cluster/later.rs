@@ -156,3 +156,21 @@ for name in range(11, 41): os.unlink(str(name))";
     assert_eq!(n2.run("ls /mfs/n2/data/d | sort -n | xargs"), "1 2 3 4 5 6 7 8 9 10");
     assert_eq!(figure("mfs_server_recalls_unanswered_total"), 0);
 }
+
+/// A new file goes first, with which the lease on the directory must not come back.
+#[test]
+fn a_late_removal_takes_nothing_that_others_have_written() {
+    let cluster = filled();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    let program =
+        "import os; os.chdir('/mfs/n2/data/d'); os.listdir(); [os.stat(name) for name in '123']
+print('begun', flush=True); input()
+os.close(os.open('made', os.O_WRONLY | os.O_CREAT)); [os.unlink(name) for name in '123']";
+    n1.run_paused(program, &[], || n1.partition());
+    n2.run("cd /mfs/n2/data/d && echo rewritten >1 && echo replaced >new && mv new 2");
+    n1.heal();
+    let synced = n1.try_run("sync /mfs/n2/data/d");
+    assert_eq!(n1.run("cd /mfs/n2/data/d && cat made [123]"), "rewritten\nreplaced");
+    assert!(synced.stderr.contains("Input/output error"), "{synced:?}");
+}

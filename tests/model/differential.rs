@@ -180,7 +180,8 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
         }
         Op::Unlink(at) => {
             let (parent, name) = parent(at)?;
-            lab.call(caller, Unlink { parent, name, known: Vec::new(), returns: false }).map(done)
+            lab.call(caller, Unlink { parent, name, known: Vec::new(), returns: false, seen: None })
+                .map(done)
         }
         Op::RemoveDir(at) => {
             let (parent, name) = parent(at)?;

@@ -171,8 +171,13 @@ fn the_state_directory_cannot_be_moved_removed_or_replaced() {
     }
     let remove = RemoveDir { parent: root.clone(), name: name("state"), known: Vec::new() };
     assert_eq!(lab.call(&caller, remove), Err(Errno::NoEnt));
-    let unlink =
-        Unlink { parent: root.clone(), name: name("state"), known: Vec::new(), returns: false };
+    let unlink = Unlink {
+        parent: root.clone(),
+        name: name("state"),
+        known: Vec::new(),
+        returns: false,
+        seen: None,
+    };
     assert_eq!(lab.call(&caller, unlink), Err(Errno::NoEnt));
     let plain = lab.walk("plain").unwrap().file;
     let link = Link { file: plain, parent: root.clone(), name: name("state") };

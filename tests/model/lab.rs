@@ -163,7 +163,13 @@ impl Lab {
     pub(crate) fn unlink(&self, parent: &FileId, child: &str) -> Result<(), Errno> {
         self.call(
             &Caller::root(),
-            Unlink { parent: parent.clone(), name: name(child), known: Vec::new(), returns: false },
+            Unlink {
+                parent: parent.clone(),
+                name: name(child),
+                known: Vec::new(),
+                returns: false,
+                seen: None,
+            },
         )
     }
 

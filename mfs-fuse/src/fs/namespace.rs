@@ -286,7 +286,13 @@ impl MountedFs {
         let (directory, removed) = (place.file.clone(), name.clone());
         let unlink = |change: &Changing| {
             let returns = change.victim().is_some_and(|home| self.forgo_handle((place.node, home)));
-            op::Unlink { parent: directory, name: removed, known: change.known(), returns }
+            op::Unlink {
+                parent: directory,
+                name: removed,
+                known: change.known(),
+                returns,
+                seen: None,
+            }
         };
         self.remove(request, &place, (parent, &name), unlink).await?;
         self.has_removed_in(parent);

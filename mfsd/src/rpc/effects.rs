@@ -176,7 +176,9 @@ impl<'a> Effects<'a> {
             }
             Operation::Create(op) => {
                 let past = writes_past(local, op.access);
-                let mut effects = Self { may_be_deferred: true, ..Self::making(&op.parent) };
+                // One that was deferred under a lost lease gets no new one: that would vouch for those that come with it.
+                let may_be_deferred = op.contents.is_none();
+                let mut effects = Self { may_be_deferred, ..Self::making(&op.parent) };
                 let (parent, name) = (&op.parent, &op.name);
                 if past || op.flags.contains(OpenFlags::TRUNCATE) {
                     effects.victims.push(Victim { parent, name, leases: CONTENTS });
@@ -443,6 +445,7 @@ mod tests {
             name: name("x"),
             known: Vec::new(),
             returns: false,
+            seen: None,
         });
         assert_eq!(Effects::of(&unlink, false).victims[0].leases, PERMISSIONS);
     }

@@ -51,8 +51,14 @@ fn every_operation() -> Vec<Operation> {
         MakeDir { parent: parent.clone(), name: name.clone(), mode: 0 }.into(),
         MakeSymlink { parent: parent.clone(), name: name.clone(), target }.into(),
         Link { file: parent.clone(), parent: parent.clone(), name: name.clone() }.into(),
-        Unlink { parent: parent.clone(), name: name.clone(), known: Vec::new(), returns: false }
-            .into(),
+        Unlink {
+            parent: parent.clone(),
+            name: name.clone(),
+            known: Vec::new(),
+            returns: false,
+            seen: None,
+        }
+        .into(),
         RemoveDir { parent: parent.clone(), name: name.clone(), known: Vec::new() }.into(),
         Rename {
             parent: parent.clone(),
@@ -201,7 +207,14 @@ async fn workload(peers: &Peers, node: NodeId) -> Result<(), (Errno, &'static st
         lock(LockKind::Unlock).into(),
         Flush { open, owner: Some(LockOwner(3)) }.into(),
         Release { open }.into(),
-        Unlink { parent: file("root"), name: name("c"), known: Vec::new(), returns: false }.into(),
+        Unlink {
+            parent: file("root"),
+            name: name("c"),
+            known: Vec::new(),
+            returns: false,
+            seen: None,
+        }
+        .into(),
     ];
     for step in steps {
         let name = step.name();

@@ -39,13 +39,11 @@ fn namespace() -> impl Strategy<Value = Operation> {
         (at(), target())
             .prop_map(|((parent, name), target)| MakeSymlink { parent, name, target }.into()),
         (at(), file()).prop_map(|((parent, name), file)| Link { file, parent, name }.into()),
-        (at(), known(), any::<bool>()).prop_map(|((parent, name), known, returns)| Unlink {
-            parent,
-            name,
-            known,
-            returns
-        }
-        .into()),
+        (at(), known(), any::<bool>(), option::of(version())).prop_map(
+            |((parent, name), known, returns, seen)| {
+                Unlink { parent, name, known, returns, seen }.into()
+            }
+        ),
         (at(), known())
             .prop_map(|((parent, name), known)| RemoveDir { parent, name, known }.into()),
         (at(), at(), rename_flags(), known(), any::<bool>()).prop_map(

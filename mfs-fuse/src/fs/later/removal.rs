@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mfs::client::Answered;
 use mfs::clock::since_boot;
-use mfs::types::{FileKind, FileName, InodeNo, op};
+use mfs::types::{DataVersion, FileKind, FileName, InodeNo, op};
 
 use crate::fs::MountedFs;
 use crate::fs::backing::{Backing, Origin};
@@ -62,7 +62,8 @@ impl MountedFs {
             let returns = fs.forgo_handle((node, removed));
             // Who has asked may have ended.
             let origin = Origin::of(asker.detached(), &caller);
-            let unlink = op::Unlink { parent: directory, name, known: vec![file], returns };
+            let seen = Some(DataVersion::of(&attr));
+            let unlink = op::Unlink { parent: directory, name, known: vec![file], returns, seen };
             let answer = backing.call_leased(&origin, unlink).await;
             unnaming.end(since_boot(), &Answered::without(Ok(())));
             deferred.end(since_boot(), &answer, None);

@@ -17,6 +17,11 @@ impl Coherence {
         self.held(session, ino).intersects(READING)
     }
 
+    /// Whether other sessions may have stored into pages of a file, of which its version tells nothing yet.
+    pub(in crate::rpc) fn may_others_store(&self, session: SessionId, ino: InodeNo) -> bool {
+        self.has_holder(ino, |holder, held| holder != session && held.contains(Leases::DATA_WRITE))
+    }
+
     /// A session has closed a removed file, which it may have been leased anew while it read on.
     pub(in crate::rpc) fn ask_reader(&self, session: SessionId, ino: InodeNo) {
         self.step(Event::Returned(session, 0, vec![(ino, READING)]));

@@ -22,9 +22,7 @@ impl<T: Tree> Job<T> {
             return;
         };
         let Some(contents) = &create.contents else { return };
-        let (tree, coherence) = (&self.dispatch.tree, &self.dispatch.coherence);
-        let directory = tree.number_of(&create.parent);
-        let is_alone = directory.is_some_and(|ino| coherence.may_store(self.session.id, ino));
+        let is_alone = self.is_alone_in(&create.parent);
         let Some(opens) = self.opens().ok().filter(|_| is_alone) else { return };
         let is_whole = self.write_contents(contents, create.open, &opens);
         let attr = opens.find(create.open).and_then(|open| T::attr_of_open(&open).ok());

@@ -11,6 +11,7 @@ mod lines;
 mod locking;
 mod reading;
 mod releasing;
+mod removing;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -500,6 +501,7 @@ impl<T: Tree> Job<T> {
             Err(failure) => return Answered::Now(Err(failure)),
         };
         let execute = |operation| {
+            self.refuse_overtaken(&opens)?;
             let plainly = |operation| dispatch.execute(caller, operation, &opens);
             dispatch.execute_for_writers(&self.session, &self.effects(), operation, plainly)
         };

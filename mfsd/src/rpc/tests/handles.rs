@@ -155,7 +155,13 @@ async fn what_was_opened_unasked_is_told_before_it_is_removed_or_forbidden() {
     second.call(chmod(0o644)).await.expect("it may");
     assert!(leases(&mut first, open(FILE, 5)).await.contains(Leases::HANDLE));
     let name = FileName::parse(FILE).expect("a name");
-    let remove = second.ask(Unlink { parent: file(ROOT), name, known: Vec::new(), returns: false });
+    let remove = second.ask(Unlink {
+        parent: file(ROOT),
+        name,
+        known: Vec::new(),
+        returns: false,
+        seen: None,
+    });
     let recall = recalled(&mut first).await;
     first.call(leased(open(FILE, 6))).await.expect("it is there still");
     give_back(&first, recall);

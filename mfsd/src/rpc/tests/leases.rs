@@ -32,6 +32,7 @@ fn unlink(name: &'static [u8]) -> Unlink {
         name: FileName::parse(name).expect("a name"),
         known: Vec::new(),
         returns: false,
+        seen: None,
     }
 }
 

@@ -1,0 +1,46 @@
+//! Removals that a program was answered for before they were sent (`local = "mfs-only"`). One from a node that was away comes
+//! long after that, and must not take what others have made since.
+
+use mfs::types::op::{Lookup, Operation, Outcome, Unlink};
+use mfs::types::{DataVersion, Errno, FileId};
+use mfs::wire::Failure;
+
+use super::Job;
+use crate::rpc::opens_of::OpensOf;
+use crate::rpc::tree::Tree;
+
+// === impl Job ===
+
+impl<T: Tree> Job<T> {
+    /// To be called while no other session changes the directory.
+    ///
+    /// # Errors
+    /// EIO if it is such a removal, and the file is not what its program has removed; those of looking for it.
+    pub(super) fn refuse_overtaken(&self, opens: &OpensOf<'_, T>) -> Result<(), Failure> {
+        let Operation::Unlink(Unlink { parent, name, known, seen: Some(seen), .. }) =
+            &self.operation
+        else {
+            return Ok(());
+        };
+        let (tree, coherence) = (&self.dispatch.tree, &self.dispatch.coherence);
+        let meant = known.first().and_then(|file| tree.number_of(file));
+        let is_meant = if self.is_alone_in(parent) {
+            // Who has it open may write on after a removal.
+            tree.number_of_name(parent, name).is_none_or(|found| Some(found) == meant)
+        } else if meant.is_some_and(|ino| coherence.may_others_store(self.session.id, ino)) {
+            false
+        } else {
+            let look = Lookup { parent: parent.clone(), name: name.clone(), keep: false };
+            let found = self.dispatch.execute(&self.caller, look.into(), opens)?;
+            matches!(found, Outcome::Entry(found)
+                if Some(found.attr.ino) == meant && seen.is_same_data(&DataVersion::of(&found.attr)))
+        };
+        if is_meant { Ok(()) } else { Err(Failure::File(Errno::Io)) }
+    }
+
+    /// Whether its session keeps back what it does in a directory, so that nobody else has looked there.
+    pub(super) fn is_alone_in(&self, directory: &FileId) -> bool {
+        let ino = self.dispatch.tree.number_of(directory);
+        ino.is_some_and(|ino| self.dispatch.coherence.may_store(self.session.id, ino))
+    }
+}
