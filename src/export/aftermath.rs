@@ -89,7 +89,8 @@ impl Export {
     /// Opens the file that a `Create` of this caller has made before a restart, whatever its permissions are.
     ///
     /// # Errors
-    /// Those of open(2); ESTALE if it is gone.
+    /// Those of open(2); ESTALE if it is gone. EEXIST if contents came with it, and it has other bytes than those or the
+    /// first of them: they would be written once more, over what others have.
     pub fn take_up(
         &self,
         caller: &Caller,
@@ -102,7 +103,17 @@ impl Export {
         let flags = flags - OpenFlags::TRUNCATE - OpenFlags::EXCLUSIVE;
         let admission = Admission { file, access, flags, uid: caller.uid, holder: tenant.holder };
         let proof = admission.prove(&self.tree.seal);
-        self.open_kept(caller, &Open { file: file.clone(), open, access, flags, proof }, opens)
+        let again = Open { file: file.clone(), open, access, flags, proof };
+        let opened = self.open_kept(caller, &again, opens)?;
+        // After that: what is written from now on its version tells.
+        if let Some(contents) = &create.contents {
+            let found = self.bytes_of(file, 0, contents.data.len() + 1);
+            if !found.is_ok_and(|found| contents.data.starts_with(&found)) {
+                opens.forget(open);
+                return Err(Errno::Exist);
+            }
+        }
+        Ok(opened)
     }
 
     fn regular(&self, file: &FileId) -> Result<Found, Errno> {

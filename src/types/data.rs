@@ -82,13 +82,13 @@ impl Accessed {
 // === impl Contents ===
 
 impl Contents {
-    /// The write that puts them into an open file, from this byte on; `None` if there is nothing to be done.
-    pub fn write(&self, open: OpenId, from: usize) -> Option<Write> {
-        let data = self.data.slice(from.min(self.data.len())..);
+    /// The write that puts them into an open file; `None` if there is nothing to be done.
+    pub fn write(&self, open: OpenId) -> Option<Write> {
+        let data = self.data.clone();
         let set = (self.set != SetAttr::default()).then(|| Box::new(self.set.clone()));
         // An empty file gets the time at which it was made, too.
-        let is_any = !data.is_empty() || set.is_some() || (from == 0 && !self.delay.is_zero());
-        is_any.then(|| Write { delay: self.delay, set, ..Write::new(open, from as u64, data) })
+        let is_any = !data.is_empty() || set.is_some() || !self.delay.is_zero();
+        is_any.then(|| Write { delay: self.delay, set, ..Write::new(open, 0, data) })
     }
 }
 

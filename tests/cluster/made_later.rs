@@ -240,3 +240,25 @@ os.mkdir('m'); f = os.open('m/stamp', os.O_WRONLY | os.O_CREAT); time.sleep(0.1)
 print(os.stat('m/stamp').st_mtime < os.stat('m/stamp').st_ctime)";
     assert_eq!(run(&cluster(2), "order", program, || ()), "ENOTEMPTY\ndone\nTrue");
 }
+
+/// The home has made it and could not say so. Somebody finds it, and writes as many bytes.
+#[test]
+fn what_was_made_unheard_is_not_filled_again_over_what_others_wrote() {
+    let cluster = cluster(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    n2.kill_daemon();
+    n2.start_failing("reply:Create=kill");
+    let program =
+        "pause(); f = os.open('f', os.O_WRONLY | os.O_CREAT); os.write(f, b'mine'); os.close(f)";
+    n1.run("ls /mfs/n2/data");
+    run(&cluster, "d", program, || {});
+    eventually("it is killed", LONG, || !n2.has_daemon());
+    n1.partition();
+    n2.start();
+    n2.run("cd /data/d && grep -q mine f && printf ours >f");
+    n1.heal();
+    let synced = n1.try_run("sync /mfs/n2/data/d");
+    assert_eq!(n2.run("cd /data/d && grep -H . f*"), "f:ours\nf.mfs-conflict-n1-1:mine");
+    assert!(synced.stderr.contains("Input/output error"), "{synced:?}");
+}

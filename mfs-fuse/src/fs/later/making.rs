@@ -14,7 +14,7 @@ use mfs::export::name_of_copy;
 use mfs::lease::Stamp;
 use mfs::telemetry::metrics::MOUNT_WRITES_APART;
 use mfs::types::op::{self, Call, Contents};
-use mfs::types::{Caller, Errno, FileName, OpenFlags, OpenId};
+use mfs::types::{Caller, DataVersion, Errno, FileName, OpenFlags, OpenId};
 use tokio::time::timeout;
 
 use super::UnderWay;
@@ -67,7 +67,9 @@ impl Making {
         }
         let told = if is_copy { Err(Errno::Io) } else { made.answer.result.clone().map(drop) };
         let filled = match &made.answer.result {
-            Ok(opened) if !opened.filled => self.fill(made.open, &contents).await,
+            Ok(opened) if !opened.filled => {
+                self.fill(made.open, DataVersion::of(&opened.entry.attr), &contents).await
+            }
             Ok(_) | Err(_) => Ok(()),
         };
         let failed = told.and(filled).err();
@@ -103,12 +105,7 @@ impl Making {
             let Ok(name) = FileName::parse(copy.into_vec()) else { break };
             let made = self.make(&name, contents).await;
             if made.answer.result.is_ok() {
-                MOUNT_WRITES_APART.add_one();
-                tracing::warn!(
-                    node = %self.under_way.change.directory.0.short(),
-                    "{:?} there holds what was written here: another file had got its name meanwhile",
-                    name.as_os()
-                );
+                self.note_copy(name.as_bytes());
             }
             if made.answer.result != Err(Errno::Exist) {
                 return made;
@@ -119,19 +116,30 @@ impl Making {
     }
 
     /// Writes and sets what the home has not taken with the creation; so it is heard why, if it cannot.
-    async fn fill(&self, open: OpenId, contents: &Contents) -> Result<(), Errno> {
-        let mut from = 0;
-        while let Some(write) = contents.write(open, from) {
-            let written = self.insist(write).await.result?;
-            from += written.size as usize;
-            if from >= contents.data.len() {
-                return written.unset.map_or(Ok(()), Err);
-            }
-            if written.size == 0 {
-                return Err(Errno::NoSpc);
-            }
+    ///
+    /// No lease need have kept others from the file since it was `made`. If they have written it, the home makes a copy.
+    async fn fill(
+        &self,
+        open: OpenId,
+        made: DataVersion,
+        contents: &Contents,
+    ) -> Result<(), Errno> {
+        let Some(write) = contents.write(open) else { return Ok(()) };
+        let written = self.insist(op::Write { known: Some(made), ..write }).await.result?;
+        if let Some(copy) = written.apart {
+            self.note_copy(&copy);
+            return Err(Errno::Io);
         }
-        Ok(())
+        written.unset.map_or(Ok(()), Err)
+    }
+
+    fn note_copy(&self, copy: &[u8]) {
+        MOUNT_WRITES_APART.add_one();
+        tracing::warn!(
+            node = %self.under_way.change.directory.0.short(),
+            "{:?} there holds what was written here: others had made or written that file meanwhile",
+            String::from_utf8_lossy(copy)
+        );
     }
 
     /// Enters the file into the tables of the mount. Whether its program has closed it.

@@ -1,7 +1,8 @@
 //! What comes with the creation of a file: its first bytes, its attributes and its closing.
 //!
 //! That is seen to after the creation was noted as done (`once`). So a daemon that is killed in between leaves an open file, of
-//! which its client hears that nothing is in it; and to write the same once more does no harm.
+//! which its client hears that it is not filled. To write the same once more does no harm unless others have written it
+//! since: then it is theirs (`Export::take_up`).
 
 use mfs::types::OpenId;
 use mfs::types::op::{Contents, Operation, Outcome};
@@ -37,7 +38,7 @@ impl<T: Tree> Job<T> {
 
     /// Whether all is written and set.
     fn write_contents(&self, contents: &Contents, open: OpenId, opens: &OpensOf<'_, T>) -> bool {
-        let Some(write) = contents.write(open, 0) else { return true };
+        let Some(write) = contents.write(open) else { return true };
         match self.dispatch.execute(&self.caller, write.into(), opens) {
             Ok(Outcome::Written(written)) => {
                 written.size as usize == contents.data.len() && written.unset.is_none()
