@@ -174,3 +174,16 @@ os.close(os.open('made', os.O_WRONLY | os.O_CREAT)); [os.unlink(name) for name i
     assert_eq!(n1.run("cd /mfs/n2/data/d && cat made [123]"), "rewritten\nreplaced");
     assert!(synced.stderr.contains("Input/output error"), "{synced:?}");
 }
+
+#[test]
+fn who_closes_a_file_to_others_is_not_answered_before_it_is() {
+    let cluster = filled();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("umount /mfs && mount -t mfs -o timeo=2 mfs /mfs");
+    let program = "import os; f = os.open('/mfs/n2/data/d/1', os.O_WRONLY); os.fstat(f)
+print('begun', flush=True); input()
+try: os.fchmod(f, 0o600)
+except OSError: print('refused')";
+    assert_eq!(n1.run_paused(program, &[], || n2.stop()), "refused");
+    n2.start();
+}

@@ -102,7 +102,8 @@ impl WriteBehind {
             file.look(since_boot(), key, cache, &self.seen_bytes);
         }
         // An access control list changes with the mode, and is asked for past what is kept back.
-        let defers = |attr: &Attr| defers && attr.xattrs.lacks(Xattrs::ACL);
+        let defers =
+            |attr: &Attr| defers && attr.xattrs.lacks(Xattrs::ACL) && !shuts_out(set, attr);
         let attr = file.attr.as_ref().filter(|attr| may_wait(set, attr, defers(attr)))?;
         if file.batch.is_none() {
             // It is about to be written.
@@ -157,6 +158,12 @@ pub(in crate::fs) fn foreseen(attr: &Attr, set: &SetAttr, end: u64) -> Attr {
         ctime: now,
         ..attr.clone()
     }
+}
+
+/// Whether it takes permissions from group or others. What is written next may be a secret, and would wait for a home that is
+/// away for longer than what is set does.
+fn shuts_out(set: &SetAttr, attr: &Attr) -> bool {
+    set.mode.is_some_and(|mode| attr.mode & !mode & 0o077 != 0)
 }
 
 fn writes_behind(handle: &Handle) -> bool {
