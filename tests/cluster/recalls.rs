@@ -182,3 +182,33 @@ fn many_hands_in_one_tree_neither_hang_nor_see_what_is_not_there() {
     let descriptors = home.run("ls /proc/$(pidof -s mfsd)/fd | wc -l");
     assert!(descriptors.parse::<u64>().unwrap() < MOST_DESCRIPTORS, "{descriptors} descriptors");
 }
+
+/// Makes two names, or moves and removes them, until it is told to stop; says what else than ENOENT and EEXIST it was told.
+const RIVAL: &str = "
+import os, random, sys
+os.chdir('/mfs/n3/data')
+name = lambda: random.choice('ab')
+make = lambda: os.close(os.open(name(), os.O_CREAT | os.O_WRONLY))
+move = [lambda: os.rename(name(), name()), lambda: os.link(name(), name()), lambda: os.unlink(name())]
+kinds, turns = {'make': ([make], 3000), 'look': ([lambda: os.stat(name())], 10**9), 'move': (move, 10**9)}[sys.argv[1]]
+for _ in range(turns):
+    if os.path.exists('/tmp/done'): break
+    try: random.choice(kinds)()
+    except (FileNotFoundError, FileExistsError): pass
+    except OSError as error: print(sys.argv[1], error)";
+
+/// Who was sent back once may find the name free, and then be given a file that the kernel knows by a name of before.
+#[test]
+fn who_makes_a_name_that_others_move_is_not_told_estale() {
+    let cluster = Setup::nodes(3).up();
+    let rival = |(node, kind)| python(cluster.node(node), RIVAL, &[kind]);
+    let said = |rival: Child| {
+        let ended = rival.wait_with_output().unwrap();
+        assert!(ended.status.success());
+        String::from_utf8(ended.stdout).unwrap()
+    };
+    let others = [(1, "look"), (2, "move"), (3, "move")].map(rival);
+    let makers = [(1, "make"), (2, "make")].map(rival).map(said);
+    (1..=3).for_each(|node| drop(cluster.node(node).run("touch /tmp/done")));
+    assert_eq!(makers.concat() + &others.map(said).concat(), "");
+}

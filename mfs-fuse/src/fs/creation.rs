@@ -72,6 +72,11 @@ impl MountedFs {
         }
         let (caller, found) = (request.caller.clone(), (attr.ino, attr.kind));
         let opened = self.opened(caller, found, place, open, (access, flags));
+        // The kernel asks for its attributes within the same call (fs/namei.c, `may_open`), and would not try a third time.
+        if self.has_missed(request.asker) {
+            self.has_found(request.asker, attr.ino);
+            return Ok(((attr, Believed::NOTHING), opened));
+        }
         Ok((self.trust_made((parent, &name), node, (home, is_new), attr), opened))
     }
 }
