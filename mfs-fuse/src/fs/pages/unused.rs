@@ -74,7 +74,7 @@ impl Pages {
         }
     }
 
-    /// See [`FilePages::pass`].
+    /// A program reads or writes a file past its pages. Whether their lease is to be given back now.
     pub fn pass(&self, key: Key) -> bool {
         self.files.lock().get_mut(&key).is_some_and(FilePages::pass)
     }
