@@ -12,12 +12,14 @@
 //! Lock order: `Neighbours::looking`, which is held while the kernel is asked; `Neighbours::files`; then those of
 //! `Coherence`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use mfs::export::{Interest, LocalUse, Used};
 use mfs::sync::Mutex;
 use mfs::types::{FileId, InodeNo, Leases};
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 
 use super::coherence::{ChangeHold, Coherence};
 use super::dispatch::Dispatch;
@@ -41,8 +43,8 @@ struct Neighbour {
     /// What local processes use, and what nobody may keep on account of that.
     used: Leases,
     hold: Option<ChangeHold>,
-    /// Processes that were seen to open it and not to close it, while it could not be told.
-    openers: HashSet<i32>,
+    /// How much more often each process was seen to open it than to close it. The kernel merges what comes at once (fanotify(7)).
+    openers: HashMap<i32, usize>,
     /// A reader was found who is none of these, and not found to be gone.
     has_old_reader: bool,
 }
@@ -71,11 +73,9 @@ impl Neighbours {
     fn count(&self, used: Used) -> Leases {
         let mut files = self.files.lock();
         let Some(neighbour) = files.get_mut(&used.ino) else { return Leases::empty() };
-        if used.opened {
-            neighbour.openers.insert(used.pid);
-        }
-        if used.closed {
-            neighbour.openers.remove(&used.pid);
+        let opens = neighbour.openers.remove(&used.pid).unwrap_or(0) + usize::from(used.opened);
+        if opens > usize::from(used.closed) {
+            neighbour.openers.insert(used.pid, opens - usize::from(used.closed));
         }
         if neighbour.openers.is_empty() { Leases::empty() } else { Leases::DATA }
     }
@@ -86,8 +86,18 @@ impl Neighbours {
 impl Neighbour {
     fn unused(file: &FileId) -> Self {
         let file = file.clone();
-        let (used, openers) = (Leases::empty(), HashSet::new());
+        let (used, openers) = (Leases::empty(), HashMap::new());
         Self { file, used, hold: None, openers, has_old_reader: false }
+    }
+
+    /// Forgets the openers that have ended, whose closes may have come as one. What is used still, as far as that tells.
+    fn bury(&mut self) -> Leases {
+        let lives = |pid: &i32| {
+            Pid::from_raw((*pid).max(0))
+                .is_none_or(|pid| test_kill_process(pid) != Err(Errno::SRCH))
+        };
+        let ended = self.openers.extract_if(|pid, _| !lives(pid)).count();
+        if ended > 0 && self.openers.is_empty() { Leases::empty() } else { self.used }
     }
 
     /// What no node may keep of a file that is used so; as far as that is not known, `if_unknown`.
@@ -95,6 +105,7 @@ impl Neighbour {
         match seen {
             LocalUse::None => {
                 self.has_old_reader = false;
+                self.openers.clear();
                 Leases::empty()
             }
             LocalUse::Reads => {
@@ -170,25 +181,24 @@ impl<T: Tree> Dispatch<T> {
         let dispatch = Arc::clone(self);
         self.tree.spawn(Box::new(move || {
             for (used, file) in used {
-                let counted = dispatch.neighbours.count(used);
-                dispatch.look_again(used.ino, &file, counted);
+                dispatch.look_again(used.ino, &file, || dispatch.neighbours.count(used));
             }
         }));
     }
 
-    fn look_again(&self, ino: InodeNo, file: &FileId, if_unknown: Leases) {
+    fn look_again(&self, ino: InodeNo, file: &FileId, if_unknown: impl FnOnce() -> Leases) {
         let _looking = self.neighbours.looking.lock();
         let seen = self.tree.local_use(file, LOOKS);
-        self.neighbours.set(&self.coherence, ino, seen, if_unknown);
+        self.neighbours.set(&self.coherence, ino, seen, if_unknown());
     }
 
     /// Looks again at what is used, and forgets what no node keeps pages of. To be called at intervals.
     pub(super) fn review_beside(self: &Arc<Self>) {
         let mut files = self.neighbours.files.lock();
         files.retain(|ino, _| self.coherence.in_file(*ino));
-        let used = files.iter().filter(|(_, neighbour)| !neighbour.used.is_empty());
+        let used = files.iter_mut().filter(|(_, neighbour)| !neighbour.used.is_empty());
         let used: Vec<_> =
-            used.map(|(ino, known)| (*ino, known.file.clone(), known.used)).collect();
+            used.map(|(ino, known)| (*ino, known.file.clone(), known.bury())).collect();
         drop(files);
         if used.is_empty() {
             return;
@@ -196,7 +206,7 @@ impl<T: Tree> Dispatch<T> {
         let dispatch = Arc::clone(self);
         self.tree.spawn(Box::new(move || {
             for (ino, file, used) in used {
-                dispatch.look_again(ino, &file, used);
+                dispatch.look_again(ino, &file, || used);
             }
         }));
     }
@@ -216,7 +226,7 @@ mod tests {
         assert_eq!(file.judge(LocalUse::Reads, nobody), Leases::DATA_WRITE);
         assert_eq!(file.judge(LocalUse::Unwritten, nobody), Leases::DATA_WRITE);
         assert_eq!(file.judge(LocalUse::None, nobody), nobody);
-        file.openers.insert(7);
+        file.openers.insert(7, 1);
         assert_eq!(file.judge(LocalUse::Reads, Leases::DATA), Leases::DATA_WRITE);
         file.openers.clear();
         assert_eq!(file.judge(LocalUse::Unwritten, nobody), nobody, "he was seen to go");
