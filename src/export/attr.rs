@@ -16,7 +16,8 @@ use super::sys;
 use super::tree::{Node, attr_of};
 use super::xattr::summarise_open;
 use crate::types::{
-    AccessMode, Attr, Caller, Errno, FileId, FileKind, SetAttr, SetTime, StatFs, Timestamp,
+    AccessMode, Attr, Caller, Capabilities, Errno, FileId, FileKind, SetAttr, SetTime, StatFs,
+    Timestamp,
 };
 
 impl Export {
@@ -42,7 +43,7 @@ impl Export {
             if let Some(size) = set.size {
                 truncate(found.as_fd(), size)?;
             }
-            set_others(found.as_fd(), found.kind()?, set)?;
+            set_others(found.as_fd(), found.kind()?, caller, set)?;
         }
         found.look_again()?;
         self.tree.whole_attr(&Node::File(found))
@@ -138,7 +139,7 @@ impl OpenFile {
         }
         let kind = self.attr()?.kind;
         let _as_caller = Impersonation::begin(caller)?;
-        set_others(fd, kind, set)
+        set_others(fd, kind, caller, set)
     }
 }
 
@@ -153,8 +154,21 @@ fn truncate(fd: BorrowedFd<'_>, size: u64) -> Result<(), Errno> {
 /// Owner, mode and times, in this order: a change of owner takes set-id bits away, which a new mode
 /// that came with it may set again; and both change the times. Each is tried, since some may have been set by a
 /// program before others, which hears of its own; the first error is told.
-fn set_others(fd: BorrowedFd<'_>, kind: FileKind, set: &SetAttr) -> Result<(), Errno> {
-    set_owner(fd, set).and(set_mode(fd, kind, set)).and(set_times(fd, set))
+fn set_others(
+    fd: BorrowedFd<'_>,
+    kind: FileKind,
+    caller: &Caller,
+    set: &SetAttr,
+) -> Result<(), Errno> {
+    let set_all = |owner| set_owner(fd, owner).and(set_mode(fd, kind, set)).and(set_times(fd, set));
+    // Who may give a file away and not change those of others has set the rest while it was his.
+    let gives_away = set.uid.is_some_and(|uid| uid != caller.uid);
+    let rights = caller.capabilities & (Capabilities::CHOWN | Capabilities::FOWNER);
+    let is_set_id = set.mode.is_some_and(|mode| mode & 0o6000 != 0);
+    if gives_away && rights == Capabilities::CHOWN && !is_set_id {
+        return set_all(&SetAttr { uid: None, ..set.clone() }).and(set_owner(fd, set));
+    }
+    set_all(set)
 }
 
 fn set_owner(fd: BorrowedFd<'_>, set: &SetAttr) -> Result<(), Errno> {

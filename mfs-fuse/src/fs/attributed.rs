@@ -188,7 +188,8 @@ impl MountedFs {
         !is_full
     }
 
-    /// What stands for a file that only its name is known of; it is looked up before it is used.
+    /// What stands for a file that only its name is known of. The kernel must not take it in (see [`Self::as_shown`]): it would
+    /// drop the name that it has for others, with their working directories and what is mounted there.
     fn unknown(&self, parent: InodeNo, home: InodeNo, kind: FileKind) -> Option<Found> {
         let (Subject::File { node, .. } | Subject::NodeRoot(node)) = self.inodes.find(parent)?
         else {
@@ -196,9 +197,8 @@ impl MountedFs {
         };
         let file = FileId::from_bytes(Bytes::copy_from_slice(&home.get().to_ne_bytes()))?;
         let subject = Subject::File { node, file, home };
-        // Its own number is for whoever may look it up.
-        let ino = self.inodes.admit(&subject, subject.number());
-        let attr = Attr { ino, kind, mode: 0, nlink: 1, ..self.synthetic_attr(&Subject::Top) };
+        let ino = self.inodes.admit_beside(&subject, home);
+        let attr = Attr { ino, kind, size: u64::MAX, ..self.synthetic_attr(&Subject::Top) };
         Some((attr, Duration::ZERO))
     }
 }

@@ -1,7 +1,7 @@
 //! What may be answered from memory where the home takes this node's root for nobody.
 //!
-//! The kernel checks permissions before it asks, and for all other users it finds what the home would. Root it lets do
-//! anything. So root is answered what needs no permission (attributes, links, what it has open) and what the mode
+//! The kernel checks permissions before it asks, and for other users it finds what the home would, but for root's group. Root it
+//! lets do anything. So root is answered what needs no permission (attributes, links, what it has open) and what the mode
 //! allows to anybody; for the rest its home is asked. The same goes for names that the kernel follows by itself, since
 //! it does so whoever asks.
 //!
@@ -11,7 +11,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use mfs::types::{InodeNo, Leases, XattrName, Xattrs};
+use mfs::types::{Attr, InodeNo, Leases, XattrName, Xattrs};
 
 use super::node::{Inner, NodeCache};
 
@@ -43,7 +43,12 @@ impl NodeCache {
         ino: InodeNo,
         to: Permission,
     ) -> bool {
-        uid != ROOT || self.inner.lock().permits_root(now, ino, to)
+        let mut inner = self.inner.lock();
+        if uid == ROOT {
+            inner.permits_root(now, ino, to)
+        } else {
+            inner.trusts_root || !inner.needs_roots_group(uid, ino, to)
+        }
     }
 
     /// The extended attribute that must be read before it is known whether root may search a directory. The kernel does
@@ -62,6 +67,14 @@ impl Inner {
     pub(super) fn permits_root(&mut self, now: Duration, ino: InodeNo, to: Permission) -> bool {
         self.trusts_root
             || (self.mode_permits_all(now, ino, to) && self.memory.xattr(ino, &ACL) == Some(None))
+    }
+
+    /// Whether nothing else can have permitted it to a user.
+    fn needs_roots_group(&mut self, uid: u32, ino: InodeNo, to: Permission) -> bool {
+        let is_closed =
+            |attr: &Attr| attr.gid == 0 && attr.uid != uid && attr.mode & to as u16 & 0o7 == 0;
+        self.memory.attr(ino).is_some_and(|attr| is_closed(&attr))
+            && self.memory.xattr(ino, &ACL).flatten().is_none()
     }
 
     fn mode_permits_all(&mut self, now: Duration, ino: InodeNo, to: Permission) -> bool {

@@ -498,7 +498,7 @@ fn root_that_is_not_trusted_finds_what_anybody_may() {
     {
         let node = node(false);
         let xattrs = if plain { Xattrs::None } else { Xattrs::Unknown };
-        node.note_changed(NOW, node.stamp(), &Attr { mode, xattrs, ..entry(1, 0).attr });
+        node.note_changed(NOW, node.stamp(), &Attr { mode, xattrs, gid: 50, ..entry(1, 0).attr });
         look_up(&node, "a", Ok(entry(2, 7)));
         assert_eq!(found(&node, "a"), Some(Ok(2)));
         assert!(node.lend(NOW, ino(2), ino(2)).is_some(), "attributes need no permission");
