@@ -107,6 +107,11 @@ pub struct SetAttr {
 }
 
 impl SetAttr {
+    /// Whether what was stored before and is written back later would undo it: a time of the data, or a set-id bit.
+    pub fn is_undone_by_writing(&self) -> bool {
+        self.mtime.is_some() || self.mode.is_some_and(|mode| mode & 0o6000 != 0)
+    }
+
     /// Both as one, `later` after this.
     #[must_use]
     pub fn followed_by(&self, later: &Self) -> Self {
@@ -160,6 +165,12 @@ impl Attr {
 // === impl DataVersion ===
 
 impl DataVersion {
+    /// That of no file: what is written with it is kept apart.
+    pub const UNKNOWN: Self = {
+        let time = Timestamp { seconds: 0, nanos: 0 };
+        Self { ctime: time, mtime: time, size: u64::MAX }
+    };
+
     /// Of the file that has these attributes.
     pub const fn of(attr: &Attr) -> Self {
         Self { ctime: attr.ctime, mtime: attr.mtime, size: attr.size }

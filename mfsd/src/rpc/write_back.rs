@@ -249,7 +249,9 @@ impl<T: Tree> Dispatch<T> {
     ) -> Answer {
         let (writers, owner, ino) = (&self.coherence.writers, target.session.owner, target.ino);
         let holds = |session| self.coherence.may_store(session, ino);
-        if T::is_removed(&target.open) && writers.removed_by_others(&owner, ino, holds) {
+        if known == DataVersion::UNKNOWN
+            || T::is_removed(&target.open) && writers.removed_by_others(&owner, ino, holds)
+        {
             return self.keep_apart(target, known, &operation);
         }
         // Asked before it is told: what is kept apart is no change.
@@ -331,7 +333,7 @@ impl<T: Tree> Dispatch<T> {
         let by = self.name_of(owner.node);
         // One at a time, or each would make a copy.
         let _alone = self.parting.lock();
-        let before = writers.copy(&owner, ino);
+        let before = writers.copy(since_boot(), &owner, ino, known);
         let copied = pieces.iter().try_fold(None::<PathBuf>, |copy, (offset, data)| {
             let copy = copy.or_else(|| before.clone());
             T::write_apart(&target.open, &by, copy.as_deref(), *offset, data).map(Some)
@@ -355,7 +357,8 @@ impl<T: Tree> Dispatch<T> {
                 file.display(),
                 copy.display()
             );
-            writers.copied(since_boot(), (owner, target.session.id), ino, known, copy.clone());
+            let versions = [known, T::version_of(&target.open).unwrap_or(known)];
+            writers.copied(since_boot(), (owner, target.session.id), ino, versions, copy.clone());
         }
         let size = u32::try_from(size).unwrap_or(u32::MAX);
         let apart = Some(Bytes::copy_from_slice(copy.as_os_str().as_bytes()));

@@ -134,7 +134,8 @@ impl Writers {
             writer.anchor = None;
             let known = &mut writer.known;
             if known.others == Others::Changed {
-                *known = Known { renewed: true, ..new };
+                *known =
+                    Known { renewed: true, copy: known.copy.take(), parted: known.parted, ..new };
             } else {
                 (known.session, known.at) = (session, now);
             }
@@ -308,18 +309,24 @@ impl Writers {
         self.inner.lock().work(ino, note).unwrap_or(false)
     }
 
-    /// Where the bytes of a client go that do not go into the file.
-    pub(super) fn copy(&self, owner: &Owner, ino: InodeNo) -> Option<PathBuf> {
-        self.inner.lock().files.get_mut(&ino)?.find(owner)?.known.copy.clone()
+    /// Where the bytes of a client that knew `known` go that do not go into the file.
+    pub(super) fn copy(
+        &self,
+        now: Duration,
+        owner: &Owner,
+        ino: InodeNo,
+        known: DataVersion,
+    ) -> Option<PathBuf> {
+        self.inner.lock().files.get_mut(&ino)?.find(owner)?.copy_for(now, known)
     }
 
-    /// Where they went. Of a client that is no writer it is remembered, too, so that there is one copy.
+    /// Where they went, when the file was `found` in another version. Of a client that is no writer it is remembered, too, so that there is one copy.
     pub(super) fn copied(
         &self,
         now: Duration,
         (owner, session): (Owner, SessionId),
         ino: InodeNo,
-        known: DataVersion,
+        [known, found]: [DataVersion; 2],
         copy: PathBuf,
     ) {
         self.with(ino, |file| {
@@ -328,7 +335,8 @@ impl Writers {
                 file.writers.push(Writer::new(Known { others: Others::Changed, ..known }));
             }
             if let Some(writer) = file.find(&owner) {
-                writer.known.copy = Some(copy);
+                writer.known.part(copy, known, found);
+                writer.copied = Some(now);
             }
         });
     }

@@ -44,6 +44,7 @@ const SINCE: usize = 11;
 const LATEST: usize = 16;
 /// The device of a file that is being changed, else 0, which no file system has; then its inode.
 const CHANGING: usize = 21;
+const PARTED: usize = 23;
 const COPY: usize = 24;
 const PLACE: usize = 76;
 
@@ -99,7 +100,7 @@ impl Store {
         kept::write(&*self.0, place + NODE, node.as_bytes());
         self.0.set(place + INCARNATION, incarnation.get());
         self.set_state(place, *local, known);
-        self.set_path(place + COPY, known.copy.as_deref());
+        self.set_copy(place, known);
         self.set_path(place + PLACE, known.place.as_deref());
         self.0.set(place + USED, 1);
     }
@@ -108,8 +109,8 @@ impl Store {
     pub(super) fn change(&self, at: usize, before: &Known, known: &Known) {
         let place = HEADER + at * RECORD;
         self.set_state(place, known.owner.local, known);
-        if before.copy != known.copy {
-            self.set_path(place + COPY, known.copy.as_deref());
+        if (&before.copy, before.parted) != (&known.copy, known.parted) {
+            self.set_copy(place, known);
         }
         if before.place != known.place {
             self.set_path(place + PLACE, known.place.as_deref());
@@ -148,6 +149,7 @@ impl Store {
             removed: has(REMOVED),
             at: Duration::from_secs(word(AT)),
             copy: self.path(place + COPY),
+            parted: word(PARTED),
             place: self.path(place + PLACE),
         };
         Some((InodeNo::new(word(INO))?, known))
@@ -171,6 +173,12 @@ impl Store {
             }
             None => self.0.set(place + CHANGING, 0),
         }
+    }
+
+    fn set_copy(&self, place: usize, known: &Known) {
+        self.set_path(place + COPY, known.copy.as_deref());
+        // After that, or the copy of before would take what is of a later conflict.
+        self.0.set(place + PARTED, known.parted);
     }
 
     fn set_version(&self, at: usize, version: DataVersion) {

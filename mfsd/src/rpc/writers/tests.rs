@@ -128,14 +128,17 @@ fn a_file_without_writers_has_one_turn_while_that_is_used() {
 fn one_copy_takes_what_one_lease_stored() {
     let (writers, a) = writer();
     writers.change_by(Some(&owner(2)), INO);
-    assert_eq!(writers.copy(&a, INO), None);
-    writers.copied(NOW, (a, session(1)), INO, version(1), "/c-1".into());
-    assert_eq!(writers.copy(&a, INO), Some("/c-1".into()));
+    assert_eq!(writers.copy(NOW, &a, INO, version(1)), None);
+    writers.copied(NOW, (a, session(1)), INO, [1, 3].map(version), "/c-1".into());
+    assert_eq!(writers.copy(NOW, &a, INO, version(1)), Some("/c-1".into()));
     writers.granted(NOW, (a, session(1)), INO, version(3), None);
-    assert_eq!(writers.copy(&a, INO), None);
+    assert_eq!(writers.copy(NOW, &a, INO, version(2)), Some("/c-1".into()), "the rest of it");
+    assert_eq!(writers.copy(NOW, &a, INO, version(3)), None);
+    let unknown = [NOW, KEPT].map(|now| writers.copy(now, &a, INO, DataVersion::UNKNOWN));
+    assert_eq!(unknown, [Some("/c-1".into()), None]);
     let stranger = owner(3);
-    writers.copied(NOW, (stranger, session(3)), INO, version(1), "/c-2".into());
-    assert_eq!(writers.copy(&stranger, INO), Some("/c-2".into()));
+    writers.copied(NOW, (stranger, session(3)), INO, [1, 3].map(version), "/c-2".into());
+    assert_eq!(writers.copy(NOW, &stranger, INO, version(1)), Some("/c-2".into()));
     assert_eq!(judged(&writers, &stranger, 1), Judgement::Changed);
 }
 
@@ -216,14 +219,14 @@ fn the_next_daemon_knows_who_has_changed_what_since_whom() {
     writers.granted(NOW, (b, session(2)), INO, version(1), None);
     writers.wrote(&b, INO, Some(version(2)));
     writers.change_by(Some(&b), INO);
-    writers.copied(NOW, (a, session(1)), INO, version(1), "/d/copy".into());
+    writers.copied(NOW, (a, session(1)), INO, [1, 3].map(version), "/d/copy".into());
     writers.granted(NOW, (a, session(1)), other, version(3), None);
     writers.removed_by(&a, other);
     writers.granted(NOW, (b, session(2)), other, version(3), None);
     writers.returned(session(2), other, Duration::MAX);
     let then = next(memory.words());
     assert_eq!(judged(&then, &a, 1), Judgement::Changed);
-    assert_eq!(then.copy(&a, INO), Some("/d/copy".into()));
+    assert_eq!(then.copy(NOW, &a, INO, version(1)), Some("/d/copy".into()));
     let looked = Judgement::Look([version(1), version(2)]);
     assert_eq!(judged(&then, &b, 1), looked, "nobody knows what was done while there was none");
     assert!(!then.has(&b, other));

@@ -10,6 +10,9 @@ use super::super::session::Owner;
 use super::super::tree::Anchor;
 use super::Turn;
 
+/// Bytes without a version are of the same conflict as those before if they follow them within this.
+const ONE_CONFLICT: Duration = Duration::from_secs(3);
+
 /// A file that has writers.
 #[derive(Debug, Default)]
 pub(super) struct File {
@@ -28,6 +31,8 @@ pub(super) struct Writer {
     pub(super) anchor: Option<Anchor>,
     /// How many changes of its own are under way.
     pub(super) changes: usize,
+    /// When something went into its conflict copy last.
+    pub(super) copied: Option<Duration>,
 }
 
 /// What is known of a writer.
@@ -51,6 +56,8 @@ pub(in crate::rpc) struct Known {
     pub(super) at: Duration,
     /// Where its bytes go that do not go into the file.
     pub(super) copy: Option<PathBuf>,
+    /// That copy is for what was stored into versions from before this time of change, nanoseconds: of later ones the conflict is another.
+    pub(super) parted: u64,
     /// Where the file was.
     pub(super) place: Option<PathBuf>,
 }
@@ -81,7 +88,18 @@ impl File {
 
 impl Writer {
     pub(super) const fn new(known: Known) -> Self {
-        Self { known, noted: None, anchor: None, changes: 0 }
+        Self { known, noted: None, anchor: None, changes: 0, copied: None }
+    }
+
+    /// The copy for what was stored into this version, if there is one.
+    pub(super) fn copy_for(&mut self, now: Duration, stored: DataVersion) -> Option<PathBuf> {
+        let goes_on = self.copied.replace(now).is_some_and(|last| now < last + ONE_CONFLICT);
+        let fits = if stored == DataVersion::UNKNOWN {
+            goes_on
+        } else {
+            nanoseconds(stored) < self.known.parted
+        };
+        self.known.copy.clone().filter(|_| fits)
     }
 }
 
@@ -105,8 +123,17 @@ impl Known {
             removed: false,
             at: now,
             copy: None,
+            parted: 0,
             place: None,
         }
+    }
+
+    /// A copy was made for what was `stored` into one version, when the file was `found` in another.
+    pub(super) fn part(&mut self, copy: PathBuf, stored: DataVersion, found: DataVersion) {
+        let is_earlier = stored != DataVersion::UNKNOWN && stored.ctime < self.since.ctime;
+        let next = if is_earlier { self.since } else { found };
+        self.parted = nanoseconds(next).max(nanoseconds(stored).saturating_add(1));
+        self.copy = Some(copy);
     }
 
     pub(super) fn doubt(&mut self) {
@@ -114,4 +141,10 @@ impl Known {
             self.others = Others::Perhaps;
         }
     }
+}
+
+/// Its time of change, since 1970.
+fn nanoseconds(DataVersion { ctime, .. }: DataVersion) -> u64 {
+    let seconds = u64::try_from(ctime.seconds).unwrap_or(0);
+    seconds.saturating_mul(1_000_000_000).saturating_add(ctime.nanos.into())
 }
