@@ -5,11 +5,11 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::fs::{OFlags, StatVfsMountFlags};
+use rustix::fs::{OFlags, StatVfsMountFlags, StatxAttributes};
 
 use super::Export;
 use super::execute::Opens;
-use super::mounts::reopen;
+use super::mounts::{reopen, stat};
 use super::open_file::OpenFile;
 use super::proof::Admission;
 use super::tenant::Tenant;
@@ -20,12 +20,15 @@ use crate::types::{Attr, Caller, Errno, FileId, FileKind, FileName, OpenFlags};
 // === impl Export ===
 
 impl Export {
-    /// Whether nothing may be changed in a directory by anybody who has come to it by this id: it is mounted so there.
-    /// Where that cannot be found out, it is taken to be.
-    pub fn is_read_only(&self, directory: &FileId) -> bool {
+    /// Whether nobody who has come to a directory by this id may take a name from it: it is mounted so there, or is immutable or
+    /// append-only (chattr(1)). Where that cannot be found out, it is taken to be.
+    pub fn is_fixed(&self, directory: &FileId) -> bool {
         let Ok(Node::File(found)) = self.tree.find(directory) else { return true };
-        let stat = rustix::fs::fstatvfs(&found).ok();
-        stat.is_none_or(|stat| stat.f_flag.contains(StatVfsMountFlags::RDONLY))
+        let (Ok(mount), Ok(own)) = (rustix::fs::fstatvfs(&found), stat(found.as_fd())) else {
+            return true;
+        };
+        mount.f_flag.contains(StatVfsMountFlags::RDONLY)
+            || own.stx_attributes.intersects(StatxAttributes::IMMUTABLE | StatxAttributes::APPEND)
     }
 
     /// The file that has a name, if there is one.

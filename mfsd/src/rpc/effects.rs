@@ -41,6 +41,9 @@ pub(super) struct Effects<'a> {
     pub(super) directories: SmallVec<[Subject<'a>; 2]>,
     /// The file whose attributes (or those of what it lists) the answer tells.
     pub(super) attributes: Option<Told<'a>>,
+    /// The file or directory of which other sessions are to bring home first what their programs have done: it is brought to
+    /// the disk, or that would undo what is set.
+    pub(super) follows: Option<Subject<'a>>,
     /// It makes a file: the like of it the client may do later.
     pub(super) may_be_deferred: bool,
     /// It makes a directory, whose names are known then: there are none.
@@ -126,7 +129,8 @@ impl<'a> Effects<'a> {
                 // What is open for writing nobody has opened so.
                 let cuts_off = op.set.size.filter(|_| op.open.is_none()).map(|_| &op.file);
                 let changes = smallvec![(file, changed)];
-                Self { changes, lengthens, cuts_off, ..Self::of_file(file) }
+                let follows = op.set.is_undone_by_writing().then_some(file);
+                Self { changes, lengthens, cuts_off, follows, ..Self::of_file(file) }
             }
             Operation::ReadLink(op) => Self::of_file(Subject::File(&op.file)),
             Operation::MakeNode(op) => Self::making(&op.parent),
@@ -221,10 +225,14 @@ impl<'a> Effects<'a> {
             Operation::Seek(op) => {
                 Self { looks: Some((op.open, Keeping::Once)), ..Self::default() }
             }
+            Operation::Sync(op) => {
+                Self { follows: Some(Subject::Open(op.open)), ..Self::default() }
+            }
+            Operation::SyncDir(op) => {
+                Self { follows: Some(Subject::File(&op.file)), ..Self::default() }
+            }
             Operation::Flush(_)
             | Operation::Release(_)
-            | Operation::Sync(_)
-            | Operation::SyncDir(_)
             | Operation::NoteAccess(_)
             | Operation::StatFsOf(_)
             | Operation::CheckAccess(_)

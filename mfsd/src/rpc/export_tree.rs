@@ -260,8 +260,8 @@ impl Tree for ExportTree {
         self.export.is_direct(file)
     }
 
-    fn is_read_only(&self, directory: &FileId) -> bool {
-        self.export.is_read_only(directory)
+    fn is_fixed(&self, directory: &FileId) -> bool {
+        self.export.is_fixed(directory)
     }
 
     fn attr_of_open(open: &OpenFile) -> Result<Attr, Errno> {

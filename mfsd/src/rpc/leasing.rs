@@ -80,10 +80,16 @@ impl<T: Tree> Dispatch<T> {
                 coherence.is_data_leased(ino) || coherence.is_kept_back(ino, Some(session.id));
             return is_kept.then_some((ino, Leases::DATA_WRITE));
         }
+        if let Some(ino) = effects.follows.and_then(|file| self.number(session, file))
+            && coherence.may_others_store(session.id, ino)
+        {
+            return Some((ino, Leases::DATA_WRITE));
+        }
         if !coherence.is_any_kept_back() {
             return None;
         }
         let directory = effects.directories.first().filter(|_| effects.changes.is_empty());
+        let directory = directory.or(effects.follows.as_ref());
         if let Some(ino) = directory.and_then(|directory| self.number(session, *directory))
             && coherence.is_kept_back(ino, Some(session.id))
         {
@@ -548,7 +554,7 @@ impl<T: Tree> Dispatch<T> {
 
     /// Whether no names can be changed in a directory.
     fn is_fixed(&self, session: &Session<T>, directory: Subject<'_>) -> bool {
-        self.file(session, directory).is_some_and(|file| self.tree.is_read_only(&file))
+        self.file(session, directory).is_some_and(|file| self.tree.is_fixed(&file))
     }
 
     fn has_exact_names(&self, session: &Session<T>, subject: Subject<'_>) -> bool {

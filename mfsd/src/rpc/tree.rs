@@ -215,8 +215,8 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
         true
     }
 
-    /// Whether nothing may be changed in a directory by who has come to it by this id.
-    fn is_read_only(&self, _directory: &FileId) -> bool {
+    /// Whether no name may be taken from a directory by who has come to it by this id.
+    fn is_fixed(&self, _directory: &FileId) -> bool {
         false
     }
 
