@@ -10,17 +10,19 @@ use foldhash::HashMap;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::lane::{Generation, Greeting, OpenLane, Reports, Told};
+use super::late::{Late, LateTeller};
 use super::leases::{Answered, NodeLeases};
+use super::lost::LostOpens;
 use super::quiet::Quiet;
 use super::reach::{Loss, Reach};
 use super::said::say;
-use super::session::{Action, Event, Lane, Session, Submission};
+use super::session::{Action, Ask, Event, Lane, Note, Session, Submission};
 use crate::clock;
 use crate::failpoint::{self, Point};
 use crate::membership::{Member, View};
 use crate::net::{Connector, Fate, Pulse};
 use crate::telemetry::metrics;
-use crate::types::op::Outcome;
+use crate::types::op::{Operation, Outcome};
 use crate::types::{Errno, NodeId, RequestId};
 use crate::wire::{ClientMessage, ReturnLease, features};
 
@@ -42,7 +44,7 @@ pub(super) enum Command {
     /// Do this, and answer.
     Submit(Submission, Answering),
     /// Nobody waits for this any more.
-    GiveUp(RequestId),
+    GiveUp(RequestId, Option<LateTeller>),
     /// Whether who waits for this waits for ever.
     Insists(RequestId, bool),
     /// End the session and the task; the answer comes when it is said.
@@ -56,12 +58,15 @@ pub(super) struct Driver {
     connector: Arc<dyn Connector>,
     view: watch::Receiver<View>,
     session: Session,
+    lost: Arc<LostOpens>,
     reach: Reach,
     pulse: Pulse,
     quiet: Quiet,
     leases: NodeLeases,
     verdict: Option<Errno>,
     callers: HashMap<RequestId, Answering>,
+    /// Of the requests in flight that were given up.
+    late: HashMap<RequestId, LateTeller>,
     control: Option<OpenLane>,
     bulk: Option<OpenLane>,
     generation: Generation,
@@ -91,7 +96,7 @@ impl Driver {
         greeting: Greeting,
         connector: Arc<dyn Connector>,
         view: watch::Receiver<View>,
-        session: Session,
+        (session, lost): (Session, Arc<LostOpens>),
         quiet: Quiet,
         leases: NodeLeases,
     ) -> Self {
@@ -103,12 +108,14 @@ impl Driver {
             connector,
             view,
             session,
+            lost,
             reach: Reach::new(now),
             pulse: Pulse::default(),
             quiet,
             leases,
             verdict: None,
             callers: HashMap::default(),
+            late: HashMap::default(),
             control: None,
             bulk: None,
             generation: 0,
@@ -138,7 +145,7 @@ impl Driver {
                     Some(Command::Submit(submission, answering)) => {
                         self.submit(submission, answering);
                     }
-                    Some(Command::GiveUp(id)) => self.give_up(id),
+                    Some(Command::GiveUp(id, teller)) => self.give_up(id, teller),
                     Some(Command::Insists(id, insists)) => self.step(Event::Insists(id, insists)),
                     Some(Command::End(done)) => {
                         ended = Some(done);
@@ -188,12 +195,20 @@ impl Driver {
         }
         self.reach.note_interest(now);
         self.judge(now);
+        if let Ask::Operation(Operation::Release(release)) = &submission.ask {
+            self.lost.remove(release.open);
+        }
         self.callers.insert(submission.id, answering);
         self.step(Event::Submit(submission));
     }
 
-    fn give_up(&mut self, id: RequestId) {
+    fn give_up(&mut self, id: RequestId, teller: Option<LateTeller>) {
         if self.callers.remove(&id).is_some() {
+            match teller {
+                Some(teller) if self.session.is_in_flight(id) => drop(self.late.insert(id, teller)),
+                Some(teller) => teller.tell(),
+                None => {}
+            }
             self.step(Event::GiveUp(id));
         }
     }
@@ -204,7 +219,12 @@ impl Driver {
         }
         let now = now();
         match told {
-            Told::Reply(reply) => self.step(Event::Reply(reply)),
+            Told::Reply(reply) => {
+                if let Some(teller) = self.late.remove(&reply.id) {
+                    teller.tell();
+                }
+                self.step(Event::Reply(reply));
+            }
             Told::Recall(recall) => {
                 let given_back = self.leases.give_back(recall);
                 failpoint::reach(Point::Recalled, || "");
@@ -217,6 +237,9 @@ impl Driver {
                     tracing::debug!("connected to {} ({})", welcome.name, welcome.software);
                     self.reach.note_connected(now);
                     self.judge(now);
+                    if !welcome.resumed {
+                        self.late.drain().for_each(|(_, teller)| teller.tell());
+                    }
                     self.leases.begin(&welcome);
                     self.awaited_until = None;
                 }
@@ -387,6 +410,7 @@ impl Driver {
         for action in actions {
             self.execute(action);
         }
+        self.late.retain(|id, _| self.session.is_in_flight(*id));
     }
 
     fn execute(&mut self, action: Action) {
@@ -412,7 +436,12 @@ impl Driver {
                 }
             }
             Action::Extended(sent) => self.leases.extend(sent),
-            Action::Answer(id, answer) => {
+            Action::Answer(id, mut answer) => {
+                if !answer.is_final {
+                    let (teller, late) = Late::new();
+                    self.late.insert(id, teller);
+                    answer.late = Some(late);
+                }
                 if let Some(answering) = self.callers.remove(&id) {
                     drop(answering.send(answer)); // a caller that is gone gave up
                 }
@@ -425,7 +454,12 @@ impl Driver {
                     self.reach.note_loss(now, &Loss::Ended("the session is over".to_owned()));
                 }
             }
-            Action::Note(note) => say(self.node, &note),
+            Action::Note(note) => {
+                if let Note::NotReclaimed(open, errno) = note {
+                    self.lost.add(open, errno);
+                }
+                say(self.node, &note);
+            }
         }
     }
 }

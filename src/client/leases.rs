@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
+use super::late::Late;
 use crate::clock;
 use crate::telemetry::metrics;
 use crate::types::op::Entry;
@@ -73,6 +74,8 @@ pub struct Answered<T> {
     /// Whether it is known what became of the operation. If not it may yet be executed, until the session
     /// is over.
     pub is_final: bool,
+    /// If not: tells when it is over after all.
+    pub late: Option<Late>,
     /// It was done without asking, and so took no lease away: `changed` is remembered under those that are held.
     pub is_own: bool,
 }
@@ -125,7 +128,14 @@ impl Returns {
 impl<T> Answered<T> {
     /// An answer that comes without leases; nothing will be done after it.
     pub const fn without(result: Result<T, Errno>) -> Self {
-        Self { result, leases: Leases::empty(), changed: Vec::new(), is_final: true, is_own: false }
+        Self {
+            result,
+            leases: Leases::empty(),
+            changed: Vec::new(),
+            is_final: true,
+            late: None,
+            is_own: false,
+        }
     }
 
     /// The caller does not wait any more for what was perhaps sent.
@@ -140,8 +150,8 @@ impl<T> Answered<T> {
 
     /// The same with what becomes of the answer here.
     pub fn and_then<U>(self, view: impl FnOnce(T) -> Result<U, Errno>) -> Answered<U> {
-        let Self { result, leases, changed, is_final, is_own } = self;
-        Answered { result: result.and_then(view), leases, changed, is_final, is_own }
+        let Self { result, leases, changed, is_final, late, is_own } = self;
+        Answered { result: result.and_then(view), leases, changed, is_final, late, is_own }
     }
 }
 

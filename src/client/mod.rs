@@ -15,7 +15,9 @@
 mod callers;
 mod driver;
 mod lane;
+mod late;
 mod leases;
+mod lost;
 mod patience;
 mod peers;
 mod quiet;
@@ -27,6 +29,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use late::Late;
 pub use leases::{Answered, Keeper, LeaseKeeper, Returns, SessionLeases};
 pub use patience::{Interrupted, Patience};
 pub use peers::{Peers, PeersConfig};

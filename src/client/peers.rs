@@ -15,7 +15,9 @@ use super::Patience;
 use super::callers::Callers;
 use super::driver::{Command, Driver};
 use super::lane::Greeting;
+use super::late::{Late, LateTeller};
 use super::leases::{Answered, Keeper, NodeLeases};
+use super::lost::LostOpens;
 use super::quiet::{OnContact, Quiet};
 use super::session::{Ask, Limits, RequestIds, Session, Submission};
 use crate::eager;
@@ -60,6 +62,7 @@ pub struct Peers {
     open_ids: AtomicU64,
     nodes: RwLock<HashMap<NodeId, Door>>,
     callers: Callers,
+    lost: Arc<LostOpens>,
 }
 
 /// The way to the task of one node.
@@ -74,6 +77,7 @@ struct Waiting<'a> {
     door: &'a Door,
     id: RequestId,
     answered: bool,
+    teller: Option<LateTeller>,
 }
 
 // === impl PeersConfig ===
@@ -116,6 +120,7 @@ impl Peers {
             open_ids: AtomicU64::new(OpenId::FIRST.get()),
             nodes: RwLock::default(),
             callers: Callers::default(),
+            lost: Arc::default(),
         }
     }
 
@@ -123,6 +128,14 @@ impl Peers {
     pub fn new_open(&self, _node: NodeId) -> OpenId {
         // A counter of 64 bits does not come round, so it is never 0.
         OpenId::new(self.open_ids.fetch_add(1, Ordering::Relaxed)).unwrap_or(OpenId::FIRST)
+    }
+
+    /// Whether an open can be used still. Asks nobody.
+    ///
+    /// # Errors
+    /// What all that is done with it fails with, since it or one of its locks could not be established again.
+    pub fn check(&self, open: OpenId) -> Result<(), Errno> {
+        self.lost.check(open)
     }
 
     /// Asks `node` for an operation on behalf of `caller`.
@@ -301,7 +314,7 @@ impl Peers {
         if door.commands.send(Command::Submit(submission, answering)).is_err() {
             return Answered::without(Err(Errno::HostDown)); // the node left the cluster this moment
         }
-        let mut waiting = Waiting { door, id, answered: false };
+        let mut waiting = Waiting { door, id, answered: false, teller: None };
         let insisting = async {
             self.callers.waited(INSISTS_AFTER).await;
             drop(door.commands.send(Command::Insists(id, patience.insists().await)));
@@ -314,7 +327,9 @@ impl Peers {
                 result.unwrap_or(Answered::without(Err(Errno::HostDown)))
             }
             () = self.callers.interrupted(patience.interrupted.as_ref()) => {
-                Answered::unknown(Errno::Intr)
+                let (teller, late) = Late::new();
+                waiting.teller = Some(teller);
+                Answered { late: Some(late), ..Answered::unknown(Errno::Intr) }
             }
             never = insisting, if may_insist => match never {},
         }
@@ -344,7 +359,7 @@ impl Peers {
             },
             Arc::clone(&self.connector),
             self.view.clone(),
-            Session::new(self.config.limits, ids.clone()),
+            (Session::new(self.config.limits, ids.clone()), Arc::clone(&self.lost)),
             Quiet::new(node, self.config.on_contact.clone()),
             NodeLeases::new(node, self.config.keeper.clone()),
         );
@@ -371,7 +386,7 @@ impl fmt::Debug for Peers {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if !self.answered {
-            drop(self.door.commands.send(Command::GiveUp(self.id)));
+            drop(self.door.commands.send(Command::GiveUp(self.id, self.teller.take())));
         }
     }
 }

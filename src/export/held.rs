@@ -1,6 +1,6 @@
 //! What is held through opens, told to people: which locks, for which process, since when.
 //!
-//! Decides nothing. Which ranges an owner has locked, the kernel says; the rest is noted when a lock is taken.
+//! Decides nothing. All is noted when a lock is taken.
 
 use std::fs;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -58,8 +58,7 @@ impl Tenant {
         for (owner, held) in descriptions {
             let Taken { taking, at } = *held.taken.lock();
             let path = path_of(held.carrier.as_fd());
-            // One that cannot be looked at is one that is not told of.
-            for (kind, range) in held.locked_ranges().unwrap_or_default() {
+            for (kind, range) in held.carrier.ranges() {
                 records.push(LockRecord {
                     ino: held.number,
                     path: path.clone(),

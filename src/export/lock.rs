@@ -2,11 +2,11 @@
 //!
 //! A range lock belongs to an owner: it is taken on an open description that no other owner locks through (OFD),
 //! since a lock of the process (F_SETLK) would be the daemon's, one for all callers. flock(2) belongs to
-//! the open, and is taken on the open's description. Nothing here waits.
+//! the open, and is taken on the open's description. Nothing here waits for a lock.
 
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{FlockOperation, OFlags, flock};
 
@@ -20,7 +20,7 @@ use super::tenant::{Description, RangeCarrier, Taken};
 use crate::clock;
 use crate::sync::Mutex;
 use crate::types::op::{HeldLock, LockFamily, LockKind, LockRange, SetLock, Taking};
-use crate::types::{Errno, LockOwner, MAX_RANGES};
+use crate::types::{Errno, LockOwner};
 
 impl OpenFile {
     /// Which range lock stands in the way of this one.
@@ -124,33 +124,41 @@ impl OpenFile {
             return Err(Errno::BadF);
         }
         let key = (self.inode()?, owner);
+        let mut new: Option<Arc<Description>> = None;
         // Held over the system call, which does not wait, so that two requests of one owner do not make
         // two descriptions that exclude each other.
         let mut owners = self.0.tenant.owners.lock();
-        let description = match owners.get(&key) {
-            Some(held) if held.writes || kind != LockKind::Exclusive => {
-                if held.through != self.0.serial {
-                    held.process.store(true, Ordering::Relaxed);
+        let description = loop {
+            match (owners.get(&key), new.take()) {
+                (Some(held), _) if held.writes || kind != LockKind::Exclusive => {
+                    if held.through != self.0.serial {
+                        held.process.store(true, Ordering::Relaxed);
+                    }
+                    break Arc::clone(held);
                 }
-                Arc::clone(held)
+                (None, _) if kind == LockKind::Unlock => return Ok(()),
+                (None, Some(first)) => break first,
+                (Some(held), Some(wider)) => {
+                    // A description locks through itself alone, and this open permits what that one did not.
+                    wider.process.store(true, Ordering::Relaxed);
+                    held.move_locks_to(&wider)?;
+                    owners.insert(key, Arc::clone(&wider));
+                    break wider;
+                }
+                (_, None) => {
+                    // That may wait for the session to return a lease, and it closes files on the way.
+                    drop(owners);
+                    new = Some(self.describe()?);
+                    owners = self.0.tenant.owners.lock();
+                }
             }
-            Some(held) => {
-                let wider = self.describe()?;
-                // A description locks through itself alone, and this open permits what that one did not.
-                wider.process.store(true, Ordering::Relaxed);
-                held.move_locks_to(&wider)?;
-                owners.insert(key, Arc::clone(&wider));
-                wider
-            }
-            None if kind == LockKind::Unlock => return Ok(()),
-            None => self.describe()?,
         };
-        description.count_range(kind, range)?;
-        sys::set_range_lock(&description.carrier, kind, range)?;
+        description.carrier.set(kind, range)?;
         if kind != LockKind::Unlock {
             *description.taken.lock() = Taken { taking, at: clock::now() };
         }
-        if kind == LockKind::Unlock && range == LockRange::ALL {
+        // A client forgets an owner that holds nothing, and will not say when that closes the file.
+        if description.carrier.is_empty() {
             owners.remove(&key);
         } else {
             owners.entry(key).or_insert(description);
@@ -176,7 +184,6 @@ impl OpenFile {
                 (RangeCarrier::new(reopen(self.descriptor()?, flags)?), Some(slot))
             }
         };
-        let ranges = AtomicUsize::new(0);
         Ok(Arc::new(Description {
             carrier: Arc::new(carrier),
             writes,
@@ -184,7 +191,6 @@ impl OpenFile {
             process: AtomicBool::new(false),
             number: self.0.number,
             taken: Mutex::new(Taken { taking: Taking::default(), at: clock::now() }),
-            ranges,
             _slot: slot,
         }))
     }
@@ -194,7 +200,11 @@ impl OpenFile {
     /// # Errors
     /// Those of statx(2).
     pub fn inode(&self) -> Result<InodeKey, Errno> {
-        Ok(inode_key(&stat(self.descriptor()?.as_fd())?))
+        if let Some(known) = self.0.inode.get() {
+            return Ok(*known);
+        }
+        let inode = inode_key(&stat(self.descriptor()?.as_fd())?);
+        Ok(*self.0.inode.get_or_init(|| inode))
     }
 }
 
@@ -204,77 +214,9 @@ impl Description {
     /// Takes on another description the locks that this one has and that one has not: shared ones, where this
     /// one is not open for writing; these do not exclude each other, so at no moment are they given up.
     pub(super) fn move_locks_to(&self, other: &Self) -> Result<(), Errno> {
-        for (kind, range) in self.locked_ranges()? {
-            other.count_range(kind, range)?;
-            sys::set_range_lock(&other.carrier, kind, range)?;
-        }
-        Ok(())
-    }
-
-    /// Counts the ranges that a lock or an unlock adds: itself, and one more if it lies in the middle of another.
-    ///
-    /// # Errors
-    /// ENOLCK if there would be more than [`MAX_RANGES`].
-    fn count_range(&self, kind: LockKind, range: LockRange) -> Result<(), Errno> {
-        let own = usize::from(kind != LockKind::Unlock);
-        let before = self.ranges.fetch_add(own + 1, Ordering::Relaxed);
-        if before + own < MAX_RANGES || range == LockRange::ALL {
-            return Ok(());
-        }
-        let locked = self.locked_ranges()?;
-        let left = |(_, held): &(_, LockRange)| {
-            usize::from(held.start < range.start) + usize::from(held.end > range.end)
-        };
-        let after = own + locked.iter().map(left).sum::<usize>();
-        // It may yet be refused.
-        self.ranges.store(after.max(locked.len()), Ordering::Relaxed);
-        if after <= MAX_RANGES { Ok(()) } else { Err(Errno::NoLck) }
-    }
-
-    /// The ranges locked on this description, as the kernel lists them.
-    pub(super) fn locked_ranges(&self) -> Result<Vec<(LockKind, LockRange)>, Errno> {
-        locked_ranges(&self.carrier)
-    }
-}
-
-/// The ranges locked on an open description, as the kernel lists them.
-pub(super) fn locked_ranges(fd: impl AsFd) -> Result<Vec<(LockKind, LockRange)>, Errno> {
-    let path = format!("/proc/self/fdinfo/{}", fd.as_fd().as_raw_fd());
-    Ok(std::fs::read_to_string(path)?.lines().filter_map(locked_range).collect())
-}
-
-/// The lock in a line `lock: 1: OFDLCK ADVISORY READ -1 fd:00:1234 0 EOF` of fdinfo (proc(5)).
-fn locked_range(line: &str) -> Option<(LockKind, LockRange)> {
-    let mut words = line.strip_prefix("lock:")?.split_whitespace().skip(1);
-    if words.next()? != "OFDLCK" {
-        return None;
-    }
-    let kind = match words.nth(1)? {
-        "WRITE" => LockKind::Exclusive,
-        _ => LockKind::Shared,
-    };
-    let mut words = words.skip(2);
-    let start = words.next()?.parse().ok()?;
-    let end = match words.next()? {
-        "EOF" => u64::MAX,
-        end => end.parse().ok()?,
-    };
-    Some((kind, LockRange { start, end }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_kernels_list_of_locks_is_read() {
-        let range =
-            |line: &str| locked_range(line).map(|(kind, range)| (kind, range.start, range.end));
-        let line = "lock:\t1: OFDLCK  ADVISORY  READ -1 fe:00:131 10 19";
-        assert_eq!(range(line), Some((LockKind::Shared, 10, 19)));
-        let exclusive = line.replace("READ", "WRITE").replace("19", "EOF");
-        assert_eq!(range(&exclusive), Some((LockKind::Exclusive, 10, u64::MAX)));
-        assert_eq!(range(&line.replace("OFDLCK", "FLOCK")), None);
-        assert_eq!(range("flags:\t0100000"), None);
+        self.carrier
+            .ranges()
+            .into_iter()
+            .try_for_each(|(kind, range)| other.carrier.set(kind, range))
     }
 }

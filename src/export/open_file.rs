@@ -4,8 +4,8 @@
 //! identity of who opened it, as the kernel does with a descriptor.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use rustix::fs::OFlags;
@@ -15,6 +15,7 @@ use super::held::Flocked;
 use super::impersonate::Impersonation;
 use super::mounts::{Mount, reopen};
 use super::noatime::NoAtime;
+use super::pinned::InodeKey;
 use super::programs::{Purpose, Using};
 use super::proof::{self, Admission};
 use super::sys;
@@ -49,6 +50,8 @@ pub(super) struct Opened {
     pub(super) flocked: Mutex<Option<Flocked>>,
     /// Whether range locks of one owner are on its own description.
     pub(super) lent: Arc<AtomicBool>,
+    /// What the kernel calls the file, once that was asked for, as it is for every range lock.
+    pub(super) inode: OnceLock<InodeKey>,
     pub(super) body: Body,
     /// That of its mount.
     pub(super) noatime: NoAtime,
@@ -178,6 +181,7 @@ impl Opening<'_> {
             position: Mutex::new(()),
             flocked: Mutex::new(None),
             lent: Arc::default(),
+            inode: OnceLock::new(),
             body,
             noatime: match node {
                 Node::File(found) => found.mount.noatime.clone(),
@@ -241,6 +245,11 @@ impl OpenFile {
         self.0.flags
     }
 
+    /// Whether it is a directory.
+    pub fn is_directory(&self) -> bool {
+        !matches!(self.0.body, Body::File(_))
+    }
+
     /// The descriptor, for the kernel's passthrough; `None` for the directory in place of a mount that
     /// is not entered.
     pub fn as_fd(&self) -> Option<BorrowedFd<'_>> {
@@ -263,7 +272,9 @@ impl OpenFile {
 
 impl Drop for Opened {
     fn drop(&mut self) {
-        self.tenant.release_through(self.serial);
+        if let Some(inode) = self.inode.get() {
+            self.tenant.release_through(*inode, self.serial);
+        }
         if let Body::File(fd) | Body::Directory(fd, _) = &self.body {
             self.tree.opens.forget(&self.file, fd);
         }

@@ -6,12 +6,11 @@
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{FlockOperation, flock};
 
 use super::held::Flocked;
-use super::lock::locked_ranges;
 use super::open_file::{Body, OpenFile};
 use super::tenant::{Description, RangeCarrier, Taken, Tenant};
 use crate::clock;
@@ -103,7 +102,6 @@ impl OpenFile {
             process: AtomicBool::new(through_others),
             number: self.number(),
             taken: Mutex::new(taken),
-            ranges: AtomicUsize::new(locked_ranges(carrier)?.len()),
             _slot,
         };
         if let Some(before) = before {

@@ -1,19 +1,19 @@
 //! `Tenant`: what one session owns in an export, as a value whose end gives everything back.
 //!
-//! Lock order: `Tenant::owners` is a leaf.
+//! Lock order: `Tenant::owners`, then `RangeCarrier::held`, a leaf.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use super::fd_budget::{FdBudget, FdSlot};
 use super::pinned::InodeKey;
 use super::sys;
 use crate::sync::Mutex;
-use crate::types::op::{LockKind, LockRange, Taking};
-use crate::types::{InodeNo, LockOwner, NodeId};
+use crate::types::op::{LockFamily, LockKind, LockRange, Taking};
+use crate::types::{Errno, Held, HeldLocks, InodeNo, LockOwner, MAX_RANGES, NodeId};
 
 /// A session's share of the descriptors, and its lock owners: the same number of another session is
 /// another owner. When it is dropped, all its range locks are released.
@@ -22,7 +22,7 @@ pub struct Tenant {
     /// The peer whose session it is; `None` for the node itself.
     pub(super) holder: Option<NodeId>,
     pub(super) budget: FdBudget,
-    pub(super) owners: Mutex<HashMap<(InodeKey, LockOwner), Arc<Description>>>,
+    pub(super) owners: Mutex<BTreeMap<(InodeKey, LockOwner), Arc<Description>>>,
 }
 
 /// The open description that carries all range locks of one owner on one file.
@@ -40,8 +40,6 @@ pub(super) struct Description {
     pub(super) number: InodeNo,
     /// How something was locked last.
     pub(super) taken: Mutex<Taken>,
-    /// Not fewer ranges than are locked on it.
-    pub(super) ranges: AtomicUsize,
     /// Its share of the descriptors, unless it is that of an open.
     pub(super) _slot: Option<FdSlot>,
 }
@@ -55,6 +53,8 @@ pub(super) struct RangeCarrier {
     fd: Arc<OwnedFd>,
     /// Set as long as locks are on the open's own description.
     lent: Option<Arc<AtomicBool>>,
+    /// What is locked on it, all as of one owner.
+    held: Mutex<HeldLocks>,
 }
 
 /// Who took a lock, and when.
@@ -69,13 +69,50 @@ pub(super) struct Taken {
 impl RangeCarrier {
     /// A description that was made for this.
     pub(super) fn new(fd: OwnedFd) -> Self {
-        Self { fd: Arc::new(fd), lent: None }
+        Self { fd: Arc::new(fd), lent: None, held: Mutex::default() }
     }
 
     /// That of an open, unless it is `lent` to another owner.
     pub(super) fn of_open(fd: &Arc<OwnedFd>, lent: &Arc<AtomicBool>) -> Option<Self> {
         let is_free = !lent.swap(true, Ordering::AcqRel);
-        is_free.then(|| Self { fd: Arc::clone(fd), lent: Some(Arc::clone(lent)) })
+        is_free.then(|| Self {
+            fd: Arc::clone(fd),
+            lent: Some(Arc::clone(lent)),
+            held: Mutex::default(),
+        })
+    }
+
+    /// Takes, changes or releases a lock.
+    ///
+    /// # Errors
+    /// ENOLCK if there would be more than [`MAX_RANGES`]; those of fcntl(2) with F_OFD_SETLK.
+    pub(super) fn set(&self, kind: LockKind, range: LockRange) -> Result<(), Errno> {
+        // The last byte that a file can have stands for its end (fs/locks.c, `OFFSET_MAX`).
+        let end = if range.end >= i64::MAX.cast_unsigned() { u64::MAX } else { range.end };
+        let (range, taking) = (LockRange { end, ..range }, Taking::default());
+        let lock = Held { owner: LockOwner(0), family: LockFamily::Range, kind, range, taking };
+        let mut held = self.held.lock();
+        // It adds itself at most, and one more if it lies in the middle of another.
+        if held.len() + 2 > MAX_RANGES && range.start <= range.end {
+            let mut after = held.clone();
+            after.apply(lock);
+            if after.len() > MAX_RANGES {
+                return Err(Errno::NoLck);
+            }
+        }
+        sys::set_range_lock(&self.fd, kind, range)?;
+        held.apply(lock);
+        Ok(())
+    }
+
+    /// The ranges that are locked on it, in the order of their bytes.
+    pub(super) fn ranges(&self) -> Vec<(LockKind, LockRange)> {
+        self.held.lock().iter().map(|lock| (lock.kind, lock.range)).collect()
+    }
+
+    /// Whether there are none.
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.lock().is_empty()
     }
 }
 
@@ -110,15 +147,11 @@ impl Tenant {
     /// does it say that a description's locks end (locks_remove_posix leaves that to the file system). A
     /// process has lost its locks before, when it closed its descriptor (`OpenFile::release_owner`),
     /// unless it took them again through another open.
-    pub(super) fn release_through(&self, serial: u64) {
-        let mut ended = Vec::new();
-        self.owners.lock().retain(|_, description| {
-            let keep = description.through != serial || description.process.load(Ordering::Relaxed);
-            if !keep {
-                ended.push(Arc::clone(description));
-            }
-            keep
-        });
+    pub(super) fn release_through(&self, inode: InodeKey, serial: u64) {
+        let of_file = (inode, LockOwner(0))..=(inode, LockOwner(u64::MAX));
+        let ends =
+            |held: &Description| held.through == serial && !held.process.load(Ordering::Relaxed);
+        let ended: Vec<_> = self.owners.lock().extract_if(of_file, |_, held| ends(held)).collect();
         drop(ended); // closes them outside of the lock
     }
 

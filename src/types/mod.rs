@@ -9,6 +9,7 @@ mod data;
 mod errno;
 mod feature;
 mod flags;
+mod held_locks;
 mod ids;
 mod listing;
 mod lock;
@@ -25,6 +26,7 @@ pub use feature::{KernelFeature, KernelFeatureError};
 pub use flags::{
     Access, AccessMode, FallocateMode, Leases, OpenFlags, RenameFlags, SeekWhence, SetXattrMode,
 };
+pub use held_locks::{Held, HeldLocks};
 pub use ids::{
     Epoch, ExportId, FileId, Incarnation, InodeNo, LockOwner, OpenId, OpenProof, RequestId,
     Sequence, SessionId, Slot, Verifier,

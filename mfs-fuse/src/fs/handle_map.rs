@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::HashMap;
 use mfs::client::Answered;
-use mfs::client::session::{Held, HeldLocks};
+use mfs::types::{Held, HeldLocks};
 use mfs::lease::Stamp;
 use mfs::sync::Mutex;
 use mfs::telemetry::instruments;

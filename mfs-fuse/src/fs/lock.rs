@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mfs::client::session::Held;
+use mfs::types::Held;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, HeldLock, LockFamily, LockHolder, LockKind, LockRange};
 use mfs::types::{Errno, InodeNo, LockOwner};

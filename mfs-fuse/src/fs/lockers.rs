@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use mfs::client::session::{Held, HeldLocks};
+use mfs::types::{Held, HeldLocks};
 use mfs::types::LockOwner;
 
 /// Who holds so many ranges of a file locks and unlocks at its home: that is told of one after the other while somebody waits.

@@ -15,7 +15,6 @@
 //! * What the server holds for a caller who gave up (an open, a lock) is given back, and nothing else (`undoing`).
 
 mod callers;
-mod locks;
 pub(super) mod nature;
 mod opens;
 mod reclaim;
@@ -34,7 +33,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-pub use self::locks::{Held, HeldLocks};
 use self::nature::Class;
 use self::opens::Opens;
 use self::released::Released;
@@ -168,7 +166,7 @@ pub struct RequestIds(Arc<AtomicU64>);
 /// How many requests may be in flight, by class; the rest queue in the session.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Small requests.
+    /// Small requests; and half as many of each kind that the return of a lease waits for.
     pub control: usize,
     /// Requests with data, up to 1 MiB each; and as many small readings.
     pub bulk: usize,
@@ -312,9 +310,14 @@ impl Session {
 
     /// Whether something was sent that a node answers soon; a lock that is waited for is not.
     pub fn awaits_answer(&self) -> bool {
-        let soon = [Class::Reclaim, Class::Control, Class::SmallRead, Class::Pages, Class::Bulk];
-        let waits = soon.into_iter().any(|class| self.requests.in_flight(class) > 0);
+        let mut soon = Class::ALL.into_iter().filter(|class| *class != Class::LockWait);
+        let waits = soon.any(|class| self.requests.in_flight(class) > 0);
         waits || !self.renewals.is_empty()
+    }
+
+    /// Whether a request was sent, and is waited for by the session, if by nobody else.
+    pub fn is_in_flight(&self, id: RequestId) -> bool {
+        self.requests.get(id).is_some_and(|item| item.sent.is_some())
     }
 
     fn welcome(&self) -> Option<&Arc<Welcome>> {
@@ -347,6 +350,8 @@ impl Session {
     fn limit(&self, class: Class) -> usize {
         match class {
             Class::Reclaim | Class::Control => self.limits.control,
+            // All of one connection together are fewer than a server reads, or the returns of leases would stay unread.
+            Class::Telling | Class::Deferred | Class::OpenAttr => self.limits.control.div_ceil(2),
             // Each takes a slot, and unlocking needs one.
             Class::LockWait => self.limits.lock_waits.min(self.slots.count().div_ceil(2)),
             Class::Bulk | Class::SmallRead => self.limits.bulk,

@@ -12,6 +12,13 @@ const SMALL_READ: u32 = 4 << 10;
 pub(super) enum Class {
     /// Opening again and taking locks again in a new session; before everything else.
     Reclaim,
+    /// Opens and locks that programs have already. They are told before a lease is returned, so they may not queue behind what
+    /// waits for that.
+    Telling,
+    /// Changes of names that programs were answered already; likewise. A removal may wait for an open to be told.
+    Deferred,
+    /// Attributes of open files. A kernel needs them before it lets go of a page that it is filling, or knows a new length.
+    OpenAttr,
     /// Small requests that are answered soon.
     Control,
     /// Locks that may be waited for: unlocking must not queue behind them.
@@ -28,12 +35,35 @@ pub(super) enum Class {
 // === impl Class ===
 
 impl Class {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Reclaim, Self::Control, Self::LockWait, Self::SmallRead, Self::Pages, Self::Bulk];
+    pub(super) const ALL: [Self; 9] = [
+        Self::Reclaim,
+        Self::Telling,
+        Self::Deferred,
+        Self::OpenAttr,
+        Self::Control,
+        Self::LockWait,
+        Self::SmallRead,
+        Self::Pages,
+        Self::Bulk,
+    ];
+
+    /// How many of so many slots it leaves to the classes that it may be waiting for, if only by way of another session.
+    pub(super) const fn spares(self, slots: usize) -> usize {
+        match self {
+            Self::Control | Self::LockWait | Self::SmallRead | Self::Bulk => slots / 16,
+            Self::Deferred => slots / 32,
+            Self::Reclaim | Self::Telling | Self::OpenAttr | Self::Pages => 0,
+        }
+    }
 
     /// The class in which callers' operations of this kind queue.
     pub(super) fn of(operation: &Operation) -> Self {
         match operation {
+            Operation::SetLock(lock) if !lock.wait && !lock.taking.is_new => Self::Telling,
+            Operation::Open(open) if open.flags.contains(OpenFlags::LEASED) => Self::Telling,
+            Operation::Create(create) if create.contents.is_some() => Self::Deferred,
+            Operation::Unlink(unlink) if unlink.seen.is_some() => Self::Deferred,
+            Operation::GetAttr(get) if get.open.is_some() => Self::OpenAttr,
             // F_SETLKW and flock(2) say that they would wait for this, too.
             Operation::SetLock(SetLock { kind: LockKind::Unlock, .. }) => Self::Control,
             Operation::SetLock(SetLock { wait: true, .. }) => Self::LockWait,
@@ -159,7 +189,7 @@ mod tests {
             kind,
             range: LockRange::ALL,
             wait,
-            taking: Taking::default(),
+            taking: Taking { is_new: true, ..Taking::default() },
         }
         .into()
     }

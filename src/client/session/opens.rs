@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::locks::{Held, HeldLocks};
 use crate::types::op::{
     LockFamily, LockKind, LockRange, Open, Opened, Operation, Outcome, SetLock, Taking,
 };
 use crate::types::{
-    Access, Caller, Errno, FileId, LockOwner, MAX_RANGES, OpenFlags, OpenId, OpenProof,
+    Access, Caller, Errno, FileId, Held, HeldLocks, LockOwner, MAX_RANGES, OpenFlags, OpenId,
+    OpenProof,
 };
 
 /// Whether an open can be used.
@@ -47,6 +47,8 @@ struct Remembered {
 #[derive(Debug, Default)]
 struct File {
     opens: SmallVec<[OpenId; 2]>,
+    /// Those of them that may hold range locks.
+    locking: SmallVec<[OpenId; 2]>,
     /// When the last write was acknowledged, through whichever open, by [`Opens::clock`]; 0 if all are on the disk.
     last_write: u64,
 }
@@ -127,8 +129,11 @@ impl Opens {
             (Operation::Sync(o), _) => self.note_sync(o.open, sent_at),
             (Operation::SetLock(o), _) => self.note_lock(o),
             (Operation::SetAttributes(o), _) if o.set.mode.is_some_and(may_be_executed) => {
-                let of_file = |open: &&mut Remembered| open.access.writes() && open.file == o.file;
-                self.table.values_mut().filter(of_file).for_each(|open| open.is_program = true);
+                for open in self.files.get(&o.file).into_iter().flat_map(|file| &file.opens) {
+                    self.table
+                        .entry(*open)
+                        .and_modify(|open| open.is_program = open.access.writes());
+                }
             }
             _ => {}
         }
@@ -181,7 +186,7 @@ impl Opens {
             return held.map_or(nothing.clone(), |held| again(open, held));
         }
         let first = |open| Some((open, self.table.get(&open)?.locks.first_in(owner, range)?));
-        let firsts = self.of_its_file(open).into_iter().filter_map(first);
+        let firsts = self.locking_its_file(open).into_iter().filter_map(first);
         match firsts.min_by_key(|(_, held)| held.range.start) {
             Some((_, held)) if held.range.start > range.start => {
                 SetLock { range: LockRange { end: held.range.start - 1, ..range }, ..nothing }
@@ -269,6 +274,7 @@ impl Opens {
         let Some(Remembered { file, .. }) = self.table.remove(&open) else { return };
         let Entry::Occupied(mut file) = self.files.entry(file) else { return };
         file.get_mut().opens.retain(|other| *other != open);
+        file.get_mut().locking.retain(|other| *other != open);
         if file.get().opens.is_empty() {
             file.remove();
         }
@@ -278,10 +284,10 @@ impl Opens {
         self.files.get_mut(&self.table.get(&open)?.file)
     }
 
-    /// All opens of the file of this one.
-    fn of_its_file(&self, open: OpenId) -> SmallVec<[OpenId; 2]> {
+    /// The opens of the file of this one that may hold range locks.
+    fn locking_its_file(&self, open: OpenId) -> SmallVec<[OpenId; 2]> {
         let file = self.table.get(&open).and_then(|o| self.files.get(&o.file));
-        file.map(|file| file.opens.clone()).unwrap_or_default()
+        file.map(|file| file.locking.clone()).unwrap_or_default()
     }
 
     fn note_write(&mut self, open: OpenId) {
@@ -302,7 +308,7 @@ impl Opens {
 
     /// Whether an unlock may make more ranges than the server takes: then only its answer says what is held.
     fn may_be_refused(&self, unlock: &SetLock) -> bool {
-        let opens = self.of_its_file(unlock.open);
+        let opens = self.locking_its_file(unlock.open);
         let locks = || opens.iter().filter_map(|open| self.table.get(open)).map(|o| &o.locks);
         locks().map(HeldLocks::len).sum::<usize>() >= MAX_RANGES
             && locks().any(|locks| locks.surrounds(unlock.owner, unlock.range))
@@ -315,8 +321,11 @@ impl Opens {
             // Range locks belong to the owner and the file, through whichever open they were taken.
             self.change_locks(open, |locks| locks.cut(&lock));
         }
-        if let Some(open) = self.table.get_mut(&open) {
-            open.locks.apply(lock);
+        let Some(Remembered { locks, file, .. }) = self.table.get_mut(&open) else { return };
+        locks.apply(lock);
+        if let Some(file) = self.files.get_mut(file).filter(|_| family == LockFamily::Range) {
+            file.locking.retain(|other| *other != open);
+            file.locking.extend((!locks.is_empty()).then_some(open));
         }
     }
 
@@ -324,9 +333,9 @@ impl Opens {
         self.change_locks(open, |locks| locks.release_owner(owner));
     }
 
-    /// Changes the locks of all opens of the file of this one.
+    /// Changes the range locks of all opens of the file of this one.
     fn change_locks(&mut self, open: OpenId, change: impl Fn(&mut HeldLocks)) {
-        for open in self.of_its_file(open) {
+        for open in self.locking_its_file(open) {
             self.table.get_mut(&open).into_iter().for_each(|open| change(&mut open.locks));
         }
     }

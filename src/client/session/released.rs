@@ -75,11 +75,13 @@ impl Session {
         Some(Answered::without(Ok(Outcome::Done(()))))
     }
 
-    /// Tells of what was closed, if no other request did in time: one by a request, the others with it.
+    /// Tells of what was closed, if no other request did in time: by as few requests as can take the others along.
     pub(super) fn release_overdue(&mut self, now: Instant) {
         let Some((_, caller)) = self.released.due.take_if(|(at, _)| *at <= now) else { return };
-        let Some(open) = self.released.opens.pop() else { return };
-        self.clean_up(caller, Release { open }.into());
+        let count = self.released.opens.len();
+        for open in self.released.opens.split_off(count - count.div_ceil(1 + MAX_RELEASED)) {
+            self.clean_up(Arc::clone(&caller), Release { open }.into());
+        }
     }
 
     /// It is not known whether the server has heard what this request was to tell of: others tell of it.

@@ -80,7 +80,13 @@ impl Class {
     pub(super) const fn lane(self) -> Lane {
         match self {
             Self::Bulk | Self::Pages => Lane::Bulk,
-            Self::Reclaim | Self::Control | Self::LockWait | Self::SmallRead => Lane::Control,
+            Self::Reclaim
+            | Self::Telling
+            | Self::Deferred
+            | Self::OpenAttr
+            | Self::Control
+            | Self::LockWait
+            | Self::SmallRead => Lane::Control,
         }
     }
 }

@@ -70,6 +70,9 @@ impl Session {
             }
             let epoch = welcome.epoch;
             let once = if operation.is_once_only() {
+                if self.slots.free() <= class.spares(self.slots.count()) {
+                    return;
+                }
                 match self.slots.take() {
                     Some(once) => Some(once),
                     None => return,

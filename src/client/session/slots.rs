@@ -39,6 +39,11 @@ impl Slots {
         self.free.push(slot);
     }
 
+    /// How many are free.
+    pub(super) const fn free(&self) -> usize {
+        self.free.len()
+    }
+
     /// How many there are, free or not.
     pub(super) const fn count(&self) -> usize {
         self.next.len()

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mfs::client::session::{Held, HeldLocks};
+use mfs::types::{Held, HeldLocks};
 use mfs::clock::{now, since_boot};
 use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
 use mfs::types::{Errno, LockOwner};

@@ -362,6 +362,23 @@ fn what_is_closed_is_told_after_a_moment_if_no_request_follows() {
 }
 
 #[test]
+fn more_closings_than_one_request_takes_are_all_told() {
+    let mut world = closing();
+    for number in 3..=200 {
+        world.submit(open(number, OpenFlags::empty()));
+        world.run_dry();
+    }
+    for number in 1..=200 {
+        world.submit(Release { open: OpenId::new(number).unwrap() });
+    }
+    assert_eq!(world.server.opens.len(), 200);
+    world.now += LINGER;
+    world.step(Event::Tick);
+    world.run_dry();
+    assert_eq!(world.server.opens.len(), 0);
+}
+
+#[test]
 fn a_program_and_a_lock_are_let_go_at_once() {
     let mut world = closing();
     world.submit(lock(1, false));

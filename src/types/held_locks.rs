@@ -1,4 +1,5 @@
-//! The locks that an open file holds, remembered to be taken again in a new session, or at their home.
+//! `HeldLocks`: the locks that an open file holds. A client remembers them to take them again in a new session, or at their
+//! home; a home to know how many are left.
 
 use std::collections::BTreeMap;
 
@@ -76,20 +77,20 @@ impl HeldLocks {
     }
 
     /// Whether this range lies in the middle of one that the owner holds.
-    pub(super) fn surrounds(&self, owner: LockOwner, range: LockRange) -> bool {
+    pub(crate) fn surrounds(&self, owner: LockOwner, range: LockRange) -> bool {
         let last = self.last_in(owner, range);
         last.is_some_and(|held| held.range.start < range.start && held.range.end > range.end)
     }
 
     /// The first lock of an owner that covers a byte of this range.
-    pub(super) fn first_in(&self, owner: LockOwner, range: LockRange) -> Option<Held> {
+    pub(crate) fn first_in(&self, owner: LockOwner, range: LockRange) -> Option<Held> {
         let later = || self.ranges.range((owner, range.start)..=(owner, range.end)).next();
         let at_start = self.last_in(owner, LockRange { end: range.start, ..range });
         at_start.or_else(|| later().map(|(_, held)| *held))
     }
 
     /// That of flock(2).
-    pub(super) const fn flock(&self) -> Option<Held> {
+    pub(crate) const fn flock(&self) -> Option<Held> {
         self.flock
     }
 
