@@ -187,7 +187,8 @@ impl Port {
             Some((attr, false)) => Some((attr, Duration::ZERO)),
             None => None,
         };
-        match sought.or_else(|| self.fs.attr_at_once(asker, ino)) {
+        let known = sought.or_else(|| self.fs.attr_at_once(asker, ino));
+        match known.inspect(|(attr, _)| self.fs.has_looked_at(asker, attr)) {
             Some(known) if open.is_none() && !self.fs.has_grown(asker, &known.0) => {
                 Self::answer_known("getattr", reply, Ok(known));
             }
@@ -418,6 +419,7 @@ impl Port {
         reply: impl Reply<Opened>,
     ) {
         if let Some(opened) = self.known_open(asker, ino, access, flags) {
+            self.fs.has_opened(asker);
             self.fs.tell_access(opened.fh).into_iter().for_each(|report| self.begin(report));
             return self.answer_open("open", (asker, opened.fh), reply, opened);
         }

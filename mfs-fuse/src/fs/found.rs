@@ -41,7 +41,12 @@ impl MountedFs {
     pub(super) async fn find_again(&self, request: &Request, ino: InodeNo) -> Result<(), Errno> {
         let Some(Subject::File { node, home, .. }) = self.inodes.find(ino) else { return Ok(()) };
         let cache = self.cache.node(node);
-        let doubts = cache.doubts(since_boot(), home, self.cares_since(request.asker, ino));
+        let since = self.cares_since(request.asker, ino);
+        let is_directory = || self.last_seen(ino).is_some();
+        if since == Duration::MAX && is_directory() && self.is_doubtful(request.asker, ino) {
+            self.has_passed(request.asker, ino);
+        }
+        let doubts = cache.doubts(since_boot(), home, since);
         if doubts.is_empty() || self.inodes.is_beside(ino) || !request.asker.goes_by_path() {
             return Ok(());
         }

@@ -179,12 +179,10 @@ impl MountedFs {
             self.find_again(request, ino).await?;
         }
         let attr = self.getattr(request, ino, fh).await?;
-        let (is_open, has_missed) = (self.handles.is_open(ino), self.has_missed(request.asker));
-        let only_looks = (is_open || has_missed) && request.asker.only_looks();
-        if only_looks && has_missed && attr.kind != FileKind::Directory {
-            self.has_opened(request.asker);
-        }
-        if is_open && (!only_looks || self.has_grown(request.asker, &attr)) {
+        self.has_looked_at(request.asker, &attr);
+        if self.handles.is_open(ino)
+            && (!request.asker.only_looks() || self.has_grown(request.asker, &attr))
+        {
             self.settle_length(ino, attr.size).await;
         }
         Ok(attr)

@@ -220,6 +220,7 @@ impl MountedFs {
         };
         let (attr, time) =
             counted(Ask::GetAttr, &self.cache.node(node), |cache, now| cache.lend(now, home, ino))?;
+        self.inodes.saw(ino, &attr);
         let attr = Attr { ino, ..attr };
         let time = self.believed_for((node, home), &attr, time);
         Some((attr, time))

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
-use mfs::types::{Errno, InodeNo};
+use mfs::types::{Attr, Errno, FileKind, InodeNo};
 
 use super::MountedFs;
 use super::process::Asker;
@@ -25,6 +25,9 @@ use super::process::Asker;
 /// How long a thread takes at most to look up its path once more. Each name in it is a round trip then, after which the
 /// thread waits for a processor.
 const SOON: Duration = Duration::from_secs(5);
+
+/// Most files that are remembered of one thread: the directories of two paths.
+const MOST_FILES: usize = 16;
 
 /// The threads that have missed a file, by their number in the kernel.
 #[derive(Debug, Default)]
@@ -34,13 +37,23 @@ pub(super) struct Misses {
     by_thread: Mutex<HashMap<u32, Miss>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Miss {
     at: Duration,
-    /// What it was answered ESTALE for.
-    file: InodeNo,
+    /// What it was answered ESTALE for, or would have been, and when; the latest first. One call may pass several such.
+    files: Vec<(InodeNo, Duration)>,
     /// What it has looked up since, and is about to use.
     has: Option<InodeNo>,
+}
+
+// === impl Miss ===
+
+impl Miss {
+    fn add(&mut self, file: InodeNo, now: Duration) {
+        self.files.retain(|(other, at)| *other != file && now < *at + SOON);
+        self.files.insert(0, (file, now));
+        self.files.truncate(MOST_FILES);
+    }
 }
 
 // === impl Misses ===
@@ -50,7 +63,9 @@ impl Misses {
         let now = since_boot();
         let mut by_thread = self.by_thread.lock();
         by_thread.retain(|_, miss| now < miss.at + SOON);
-        by_thread.insert(thread, Miss { at: now, file, has: None });
+        let miss = by_thread.entry(thread).or_default();
+        (miss.at, miss.has) = (now, None);
+        miss.add(file, now);
         self.any.store(true, Ordering::Relaxed);
     }
 
@@ -73,7 +88,7 @@ impl Misses {
         if miss.has.take() == Some(file) {
             return Some(Duration::MAX);
         }
-        (miss.file == file).then_some(miss.at)
+        miss.files.iter().find(|(missed, _)| *missed == file).map(|(_, at)| *at)
     }
 
     fn has_missed(&self, thread: u32) -> bool {
@@ -123,10 +138,24 @@ impl MountedFs {
         self.misses.finds(asker.tid, ino);
     }
 
+    /// The thread has just looked up a directory that had another name. Its call may come to it again, to make a name there.
+    pub(super) fn has_passed(&self, asker: Asker, ino: InodeNo) {
+        if let Some(miss) = self.misses.by_thread.lock().get_mut(&asker.tid) {
+            miss.add(ino, miss.at);
+        }
+    }
+
     /// Up to when the thread cares for no name of the file, to which it comes again. It has just looked it up; or it was
     /// answered ESTALE, and comes to it in another way than by a name of before. To be asked once for each use.
     pub(super) fn cares_since(&self, asker: Asker, ino: InodeNo) -> Duration {
         self.misses.since(asker.tid, ino).unwrap_or_default()
+    }
+
+    /// The thread is told these attributes. If they are all that it wants, and not those of a directory on its way, it has what it had missed.
+    pub(crate) fn has_looked_at(&self, asker: Asker, attr: &Attr) {
+        if attr.kind != FileKind::Directory && self.has_missed(asker) && asker.only_looks() {
+            self.has_opened(asker);
+        }
     }
 
     /// The thread has what it had missed.
