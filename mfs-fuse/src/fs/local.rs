@@ -186,16 +186,19 @@ impl Local {
                 };
                 let asked = Self::looks(&operation).then(|| operation.clone());
                 let look = self.look();
+                // Who is changing names there has done it when this is answered.
+                let settle = |file| server.call(origin, op::GetAttr { file, open: None });
+                if let Some(directory) = self.synced_too_early(look, &operation) {
+                    let _ = settle(directory).await; // without mfsd nobody can be asked for it
+                }
                 let names = self.names_of(look, &operation).map(|names| (names, operation.clone()));
                 let mut outcome = self.execute(origin.caller, operation).await;
                 if let Some(((directory, ino), again)) = names
                     && self.is_among(look, ino)
+                    && is_of_directory(&outcome)
+                    && settle(directory).await.is_ok()
                 {
-                    // Who is changing names there has done it when this is answered.
-                    let settle = op::GetAttr { file: directory, open: None };
-                    if server.call(origin, settle).await.is_ok() {
-                        outcome = self.execute(origin.caller, again).await;
-                    }
+                    outcome = self.execute(origin.caller, again).await;
                 }
                 if let Some(open) = released {
                     self.has_closed(open);
@@ -298,8 +301,23 @@ impl Local {
                 let open = self.opens.find(read.directory.open()?)?;
                 Some((open.file().clone(), open.number()))
             }
+            // Its times tell of them. And the kernel asks for nothing else before it follows a name that it knows there.
+            Operation::GetAttr(get) => Some((get.file.clone(), self.export.number_of(&get.file)?)),
             _ => None,
         }
+    }
+
+    /// The directory that an operation brings to the disk, if it may lack names that others have changed.
+    fn synced_too_early(&self, look: Option<Look>, operation: &Operation) -> Option<FileId> {
+        let directory = match operation {
+            Operation::SyncDir(sync) => sync.file.clone(),
+            Operation::Sync(sync) => {
+                self.opens.find(sync.open).filter(OpenFile::is_directory)?.file().clone()
+            }
+            _ => return None,
+        };
+        (look?.is_any() && self.is_among(look, self.export.number_of(&directory)?))
+            .then_some(directory)
     }
 
     /// Entries that cannot be had directly, or that others may have written, are looked up when they are
@@ -351,7 +369,9 @@ impl Local {
     pub fn glance(&self, operation: &Operation) -> Option<Result<Outcome, Errno>> {
         let look = self.look();
         let outcome = self.export.glance(operation, &*self.opens)?;
-        if self.names_of(look, operation).is_some_and(|(_, ino)| self.is_among(look, ino)) {
+        if is_of_directory(&outcome)
+            && self.names_of(look, operation).is_some_and(|(_, ino)| self.is_among(look, ino))
+        {
             return None;
         }
         if outcome.as_ref().is_ok_and(|seen| self.was_unwritten(look, seen)) {
@@ -402,7 +422,18 @@ impl Local {
     async fn execute(&self, caller: &Caller, operation: Operation) -> Result<Outcome, Errno> {
         MOUNT_DIRECT_OPERATIONS.count(&operation);
         let (export, opens, caller) = (self.export.clone(), self.opens.clone(), caller.clone());
-        self.in_time(self.run(move || export.execute(&caller, operation, &*opens))).await
+        let execute = move || {
+            let open = match &operation {
+                Operation::Open(op::Open { open, .. }) | Operation::Create(Create { open, .. }) => {
+                    Some(*open)
+                }
+                _ => None,
+            };
+            Ok((export.execute(&caller, operation, &*opens)?, Unclaimed { opens, open }))
+        };
+        let (outcome, mut unclaimed) = self.in_time(self.run(execute)).await?;
+        unclaimed.open.take();
+        Ok(outcome)
     }
 
     /// mfsd makes the file, so that whoever caches its directory learns of it; it is opened here.
@@ -482,6 +513,25 @@ impl Local {
         }
         tokio::time::timeout(self.terms.timeo, work).await.unwrap_or(Err(Errno::TimedOut))
     }
+}
+
+/// What an operation has opened. It is closed if who has asked does not wait any more.
+struct Unclaimed {
+    opens: Arc<OpenMap>,
+    open: Option<OpenId>,
+}
+
+impl Drop for Unclaimed {
+    fn drop(&mut self) {
+        if let Some(open) = self.open {
+            self.opens.forget(open);
+        }
+    }
+}
+
+/// Whether what [`Local::names_of`] has found is one: of attributes only the answer tells.
+fn is_of_directory(outcome: &Result<Outcome, Errno>) -> bool {
+    !matches!(outcome, Ok(Outcome::Attr(attr)) if attr.kind != FileKind::Directory)
 }
 
 /// Whether others may remember what the operation changes, and have not been asked to forget it when the
