@@ -14,7 +14,6 @@ use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
 use super::known::CAPABILITY_XATTR;
 use super::selection::SELECT_XATTR;
-use super::write_behind::unless_killed;
 use super::{MountedFs, Place, Request, acl};
 
 /// Longest that `df` of a path inside a node waits for that node, before it shows nothing of it.
@@ -120,10 +119,9 @@ impl MountedFs {
         let backing = given.map_or(&place.backing, |o| &o.backing);
         self.bring_home(place.node, place.home).await;
         let key = (place.node, place.home);
-        // What was stored before and is written back later would set the time anew. Not with a length: the kernel holds that back then.
-        let is_dated = change.set.mtime.is_some() && change.set.size.is_none();
-        if is_dated && self.cache.pages.may_be_stored_into(key) {
-            unless_killed(request.asker, self.cache.pages.empty(key)).await?;
+        // Not with a length: the kernel holds back what was stored then.
+        if change.set.is_undone_by_writing() && change.set.size.is_none() {
+            self.write_pages(request.asker, key).await?;
         }
         // Nothing was written yet, so it was not known whether that may be kept back. Only who has opened it tells that.
         if let Some(writer) = self.handles.any_of(ino, true)
@@ -137,7 +135,8 @@ impl MountedFs {
                 return Ok(attr);
             }
         }
-        if self.set_with_kept(request.asker, key, &change.set).await? {
+        self.follow_given_up(request.asker, key).await?;
+        if self.set_with_kept(request, key, &change.set).await? {
             return match self.cache.node(place.node).attr_if_held(since_boot(), place.home) {
                 Some(attr) => Ok(Attr { ino, ..attr }),
                 None => self.getattr(request, ino, None).await,
@@ -208,7 +207,7 @@ impl MountedFs {
 
     /// Value of an extended attribute.
     pub async fn getxattr(
-        &self,
+        self: &Arc<Self>,
         request: &Request,
         ino: InodeNo,
         name: XattrName,
@@ -220,7 +219,15 @@ impl MountedFs {
         }
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::NoData).await?;
-        let value = self.ask_xattr(request, &place, &name).await;
+        let mut value = self.ask_xattr(request, &place, &name).await;
+        // What is kept back takes them away.
+        if value.is_ok()
+            && &name.as_bytes()[..] == CAPABILITY_XATTR
+            && self.cache.behind.has((place.node, place.home))
+        {
+            self.write_kept_for(request.asker, (place.node, place.home), None).await?;
+            value = self.ask_xattr(request, &place, &name).await;
+        }
         let value = self.or_removed(request, ino, value, |_| Err(Errno::NoData));
         value.map_err(|errno| unlabelled(&name, errno))
     }
@@ -269,6 +276,9 @@ impl MountedFs {
         let place = self.place(&origin, ino, Errno::Perm).await?;
         self.bring_home(place.node, place.home).await;
         // What is written after it takes a file's capabilities away.
+        if &name.as_bytes()[..] == CAPABILITY_XATTR {
+            self.write_pages(request.asker, (place.node, place.home)).await?;
+        }
         self.write_kept_for(request.asker, (place.node, place.home), None).await?;
         let set = op::SetXattr { file: place.file.clone(), name, value, mode };
         let own = self.change(place.node, place.home);
@@ -282,13 +292,20 @@ impl MountedFs {
     }
 
     /// Names of the extended attributes, each ended by a NUL (listxattr(2)).
-    pub async fn listxattr(&self, request: &Request, ino: InodeNo) -> Result<Bytes, Errno> {
+    pub async fn listxattr(
+        self: &Arc<Self>,
+        request: &Request,
+        ino: InodeNo,
+    ) -> Result<Bytes, Errno> {
         if !matches!(self.subject(ino)?, Subject::File { .. } | Subject::NodeRoot(_)) {
             return Ok(Bytes::new());
         }
         self.find_again(request, ino).await?;
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::Perm).await?;
+        if !self.cache.behind.lacks((place.node, place.home), CAPABILITY_XATTR) {
+            self.write_kept_for(request.asker, (place.node, place.home), None).await?;
+        }
         let cache = self.cache.node(place.node);
         let stamp = cache.stamp();
         let answer = place.backing.call_leased(&origin, op::ListXattr { file: place.file }).await;

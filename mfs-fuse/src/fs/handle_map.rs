@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::HashMap;
 use mfs::client::Answered;
-use mfs::types::{Held, HeldLocks};
 use mfs::lease::Stamp;
 use mfs::sync::Mutex;
 use mfs::telemetry::instruments;
 use mfs::telemetry::metrics::MOUNT_OPENS;
 use mfs::types::op::{DirEntry, Listing};
-use mfs::types::{Attr, FileKind, InodeNo, LockOwner, NodeId};
+use mfs::types::{Attr, FileKind, Held, HeldLocks, InodeNo, LockOwner, NodeId};
 use tokio::sync::oneshot;
 
 use super::cache::Collecting;
@@ -204,12 +203,14 @@ impl HandleMap {
         self.inner.lock().by_ino.contains_key(&ino)
     }
 
-    /// Any open of the file, for writing if `writing`.
+    /// Any open of the file that can be used at its home, for writing if `writing`.
     pub fn any_of(&self, ino: InodeNo, writing: bool) -> Option<Arc<Handle>> {
         let inner = self.inner.lock();
         inner.by_ino.get(&ino)?.iter().find_map(|fh| {
             let (handle, _) = inner.handles.get(fh)?;
-            let fits = |open: &OpenFile| open.is_at_home() && (!writing || open.access.writes());
+            let fits = |open: &OpenFile| {
+                open.is_at_home() && (!writing || open.access.writes()) && open.check().is_ok()
+            };
             let fits = handle.as_open().is_some_and(fits);
             fits.then(|| handle.clone())
         })

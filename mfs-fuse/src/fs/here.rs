@@ -152,7 +152,7 @@ impl MountedFs {
 
     fn known_data(&self, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {
         let handle = self.handles.find(fh)?;
-        let open = handle.as_open()?;
+        let open = handle.as_open().filter(|open| open.check().is_ok())?;
         if open.access.writes() {
             return self.known_written(open, offset, size);
         }

@@ -7,22 +7,19 @@
 //!
 //! Locks belong to an open, and go with it. Who wants one is alone with what he has open, or opens the file once more.
 //!
-//! Lock order: `Shared::users` and `Openings::files` are leaves.
+//! Lock order: `Shared::users` is a leaf.
 
 use std::sync::{Arc, OnceLock};
 
-use foldhash::HashMap;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::op;
 use mfs::types::{Caller, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags, OpenId, OpenProof};
-use tokio::sync::OwnedMutexGuard;
 
 use super::backing::Backing;
 use super::cache::Changing;
 use super::handle_map::{Fh, Handle, OpenFile};
 use super::io::attr_of;
-use super::pages::Key;
 use super::process::Asker;
 use super::told::Told;
 use super::write_behind::{Used, unless_killed};
@@ -66,21 +63,6 @@ pub(super) struct Admission {
     proof: OpenProof,
 }
 
-/// The files that are just being opened to be written: who comes next may use what the first has open then.
-#[derive(Debug, Default)]
-pub(super) struct Openings {
-    files: Mutex<HashMap<Key, Arc<tokio::sync::Mutex<()>>>>,
-}
-
-/// The turn of one of them.
-#[derive(Debug)]
-#[must_use = "the next one waits until this is dropped"]
-pub(super) struct Opening<'o> {
-    openings: &'o Openings,
-    key: Key,
-    _turn: OwnedMutexGuard<()>,
-}
-
 // === impl HomeOpen ===
 
 impl From<OpenId> for HomeOpen {
@@ -104,6 +86,11 @@ impl HomeOpen {
     /// By which number the home knows it.
     pub fn number(&self) -> OpenId {
         self.shared.number
+    }
+
+    /// What it has open for itself beside that, to lock the file.
+    pub fn apart(&self) -> Option<OpenId> {
+        self.apart.number()
     }
 
     /// What it was used for since it was closed by one of those who do.
@@ -245,7 +232,7 @@ impl MountedFs {
             return None;
         }
         self.handles.latest_writers(ino, CANDIDATES).into_iter().find_map(|handle| {
-            let open = handle.as_open()?;
+            let open = handle.as_open().filter(|open| open.check().is_ok())?;
             let home = open.home_open()?;
             is_same_user(open.caller(), &request.caller).then(|| home.share(call)).flatten()
         })
@@ -278,29 +265,10 @@ const fn is_shared(flags: OpenFlags) -> bool {
     flags.is_empty()
 }
 
-fn is_same_user(one: &Caller, other: &Caller) -> bool {
+/// Whether both have the same rights.
+pub(super) fn is_same_user(one: &Caller, other: &Caller) -> bool {
     let user = |caller: &Caller| Caller { pid: 0, umask: 0, ..caller.clone() };
     user(one) == user(other)
-}
-
-// === impl Openings ===
-
-impl Openings {
-    /// Waits until nobody else is opening the file.
-    pub(super) async fn turn(&self, key: Key) -> Opening<'_> {
-        let turn = Arc::clone(self.files.lock().entry(key).or_default());
-        Opening { openings: self, key, _turn: turn.lock_owned().await }
-    }
-}
-
-impl Drop for Opening<'_> {
-    fn drop(&mut self) {
-        let mut files = self.openings.files.lock();
-        // One is here, one in the table; who waits has another.
-        if files.get(&self.key).is_some_and(|turn| Arc::strong_count(turn) == 2) {
-            files.remove(&self.key);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use mfs::clock::since_boot;
 use mfs::types::op::{self, Call};
 use mfs::types::{
     Access, Attr, Caller, Errno, FallocateMode, FileKind, InodeNo, Leases, LockOwner, OpenFlags,
-    SeekWhence,
 };
 use mfs::wire::MAX_OPENED;
 
@@ -19,7 +18,7 @@ use super::home_open::HomeOpen;
 use super::process::Asker;
 use super::stretches::READ_AHEAD;
 use super::write_back::is_away;
-use super::write_behind::{Used, attr_in};
+use super::write_behind::{Used, attr_in, unless_killed};
 use super::{MountedFs, Place, Request};
 
 /// How often pages are read again that came without a lease: some seconds.
@@ -89,6 +88,9 @@ impl MountedFs {
         let open = place.backing.new_open();
         let call = op::Open { file: place.file.clone(), open, access, flags, proof: None };
         let kind = if flags.contains(OpenFlags::TRUNCATE) {
+            self.follow_given_up(request.asker, (place.node, place.home)).await?;
+            // They might be written back after it.
+            self.write_pages(request.asker, (place.node, place.home)).await?;
             self.settle_closed(request.asker, (place.node, place.home)).await?;
             let own = self.change(place.node, place.home);
             let returns = self.forgo_to_write(request.asker, &place, &own).await;
@@ -173,6 +175,9 @@ impl MountedFs {
         open.writes_behind = matches!(open.backing, Backing::Remote(_))
             && access.writes()
             && !flags.intersects(OpenFlags::AT_ONCE);
+        let is_plain = access == Access::Read && (flags - OpenFlags::NONBLOCK).is_empty();
+        open.unleased_reads =
+            (is_plain && matches!(open.backing, Backing::Remote(_))).then(Default::default);
         open.syncs = flags.intersects(OpenFlags::SYNC | OpenFlags::DSYNC);
         open
     }
@@ -194,6 +199,9 @@ impl MountedFs {
             return Ok(data);
         }
         self.settle_backlog(asker, open).await?;
+        if !pages {
+            self.ask_to_read_on(open, asker).await;
+        }
         if reader.is_none()
             && self.fetch_around((fh, &handle), asker, (offset, size), pages).await
             && let Some(known) = self.known_read(fh, (offset, size), pages)
@@ -292,6 +300,7 @@ impl MountedFs {
         }
         open.writer.store(asker.tid, Relaxed);
         let key = (open.node, open.home);
+        self.follow_given_up(asker, key).await?;
         if open.writes_behind {
             self.make_room(asker, key).await?;
             if way.may_wait()
@@ -359,10 +368,18 @@ impl MountedFs {
             self.refresh(open, asker).await;
             return Ok(());
         }
-        self.return_kept(asker, &handle).await?;
-        self.settle_backlog(asker, open).await?;
+        let written = async {
+            self.return_kept(asker, &handle).await?;
+            self.settle_backlog(asker, open).await?;
+            open.check()
+        };
+        let written = written.await;
         // Its home could not be told of them, perhaps.
         self.cache.behind.unlock((open.node, open.home), owner);
+        if written.is_err() && unlocks {
+            tokio::spawn(Arc::clone(self).unlock_later((open.node, open.home), open.ino, owner));
+        }
+        written?;
         // Its locks go by any open of the file.
         let any = if open.is_at_home() { None } else { self.handles.any_of(open.ino, false) };
         let open = any.as_deref().and_then(Handle::as_open).unwrap_or(open);
@@ -372,6 +389,8 @@ impl MountedFs {
             let flush = op::Flush { open: open.bring_home(asker).await?, owner };
             if let Err(errno) = open.backing.call(&open.origin(asker), flush).await {
                 if is_away(errno) {
+                    // His locks go some time: until then nobody knows what he holds.
+                    owner.inspect(|owner| self.handles.begin_telling_locks(open.ino, *owner));
                     return Err(errno);
                 }
                 self.tell_others(fh, &handle, errno);
@@ -440,33 +459,9 @@ impl MountedFs {
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         self.settle_backlog(asker, open).await?;
+        self.follow_given_up(asker, (open.node, open.home)).await?;
         let call = op::Fallocate { open: open.bring_home(asker).await?, mode, offset, length };
         self.change_data(open, asker, call).await
-    }
-
-    /// Finds data or a hole.
-    pub async fn seek(
-        self: &Arc<Self>,
-        asker: Asker,
-        fh: Fh,
-        offset: u64,
-        whence: SeekWhence,
-    ) -> Result<u64, Errno> {
-        let handle = self.handle(asker, fh).await?;
-        let open = file_of(&handle)?;
-        self.settle_backlog(asker, open).await?;
-        let cache = self.cache.node(open.node);
-        if let Some(hole) = cache.hole_after(since_boot(), open.home, offset) {
-            open.check()?;
-            return hole.map(|hole| if whence == SeekWhence::Hole { hole } else { offset });
-        }
-        let stamp = cache.reading(since_boot(), open.home).filter(|_| whence == SeekWhence::Hole);
-        let seek = op::Seek { open: open.bring_home(asker).await?, offset, whence };
-        let found = open.backing.call(&open.origin(asker), seek).await?;
-        if let Some(stamp) = stamp {
-            cache.note_dense(since_boot(), stamp, open.home, offset..found);
-        }
-        Ok(found)
     }
 
     /// Copies at the home node. Between two ways to files EXDEV, whereupon the kernel copies by itself.
@@ -484,7 +479,8 @@ impl MountedFs {
         }
         // The kernel would drop the pages around what is copied, with what was stored there meanwhile (`fuse_copy_file_range`).
         let (pages, key) = (&self.cache.pages, (to.node, to.home));
-        if pages.is_open(key) || pages.may_be_stored_into(key) {
+        let is_mapped = || pages.is_open(key) || pages.may_be_stored_into(key);
+        if is_mapped() {
             return Err(Errno::XDev);
         }
         // A small file came with its opening, and goes back with the closing of its copy: copying it there takes two messages more.
@@ -504,6 +500,7 @@ impl MountedFs {
         for open in [from, to] {
             self.settle_backlog(asker, open).await?;
         }
+        self.follow_given_up(asker, key).await?;
         let call = op::CopyRange {
             source: from.bring_home(asker).await?,
             source_offset,
@@ -513,6 +510,11 @@ impl MountedFs {
         };
         let copied = self.change_data(to, asker, call).await;
         self.note_access(from);
+        // If it is by now, the kernel copies the same once more by itself, and drops nothing.
+        if copied.is_ok() && is_mapped() {
+            unless_killed(asker, pages.empty(key)).await?;
+            return Err(Errno::XDev);
+        }
         copied
     }
 
@@ -558,6 +560,6 @@ pub(super) fn attr_of(opened: op::Opened) -> Attr {
     opened.entry.attr
 }
 
-fn file_of(handle: &Handle) -> Result<&OpenFile, Errno> {
+pub(super) fn file_of(handle: &Handle) -> Result<&OpenFile, Errno> {
     handle.as_open().ok_or(Errno::IsDir)
 }

@@ -6,14 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mfs::types::Held;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, HeldLock, LockFamily, LockHolder, LockKind, LockRange};
-use mfs::types::{Errno, InodeNo, LockOwner};
+use mfs::types::{Errno, Held, InodeNo, LockOwner};
 
 use super::MountedFs;
 use super::backing::Origin;
-use super::handle_map::{Fh, OpenFile};
+use super::handle_map::{Fh, Handle, OpenFile};
+use super::pages::Key;
 use super::process::Asker;
 use super::write_behind::attr_in;
 
@@ -42,7 +42,7 @@ impl MountedFs {
     ) -> Result<HeldLock, Errno> {
         let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
-        self.bring_locks_home(asker, (open.node, open.home)).await?;
+        self.bring_locks_home(asker, (open.node, open.home), kind).await?;
         let owner = open.owner(fh, owner, LockHolder::Process);
         let ask = op::GetLock { open: open.bring_home(asker).await?, owner, kind, range };
         open.backing.call(&open.origin(asker), ask).await
@@ -72,13 +72,35 @@ impl MountedFs {
             return Ok(());
         }
         self.handles.locks(open.ino, owner);
-        let told = self.bring_locks_home(asker, (open.node, open.home)).await;
+        let told = self.bring_locks_home(asker, (open.node, open.home), kind).await;
         let done = match told {
             Ok(()) => self.set_lock_there(asker, open, lock, wait).await,
             Err(errno) => Err(errno),
         };
+        // An unlocking is done though nobody waits for it any more.
+        if kind == LockKind::Unlock && done.is_err() {
+            self.handles.begin_telling_locks(open.ino, owner);
+        }
         self.handles.has_locked(open.ino, owner, done.is_ok().then_some(lock));
         done
+    }
+
+    /// Releases the range locks of an owner whose close(2) has failed, when what was written under them is at home.
+    pub(super) async fn unlock_later(self: Arc<Self>, key: Key, ino: InodeNo, owner: LockOwner) {
+        self.write_kept(key).await;
+        self.backlog.settle(key).await;
+        let _turn = self.unlockings.turn(key).await;
+        // Without an open they have gone with the last. Of who has locked anew all go with his next close(2).
+        let any = self.handles.any_of(ino, false).filter(|_| !self.handles.may_lock(ino, owner));
+        let Some(open) = any.as_deref().and_then(Handle::as_open) else { return };
+        let Some(number) = open.number() else { return };
+        let origin = open.origin(Asker::on_behalf_of(open.caller()));
+        let flush = op::Flush { open: number, owner: Some(owner) };
+        if open.backing.call(&origin, flush).await == Err(Errno::Io) {
+            // That writes were lost is said once.
+            self.conflicts.owe(key, self.handles.writers_of(open.node, open.home), Errno::Io);
+        }
+        self.lock_waiters.wake(ino);
     }
 
     async fn set_lock_there(

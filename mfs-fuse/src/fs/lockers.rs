@@ -3,8 +3,7 @@
 
 use std::collections::HashMap;
 
-use mfs::types::{Held, HeldLocks};
-use mfs::types::LockOwner;
+use mfs::types::{Held, HeldLocks, LockOwner};
 
 /// Who holds so many ranges of a file locks and unlocks at its home: that is told of one after the other while somebody waits.
 pub(super) const MOST_RANGES: usize = 32;

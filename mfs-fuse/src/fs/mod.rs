@@ -23,6 +23,7 @@ pub mod cache;
 mod conflicts;
 mod creation;
 mod direct;
+mod file_turns;
 mod flights;
 mod forgotten;
 mod found;
@@ -30,6 +31,7 @@ mod glance;
 mod growing;
 pub mod handle_map;
 mod here;
+mod holes;
 mod home_open;
 pub mod inode_map;
 mod io;
@@ -103,10 +105,10 @@ use self::backlog::Backlog;
 use self::bound::Bound;
 use self::cache::{Cache, Changing, Reached};
 use self::conflicts::Conflicts;
+use self::file_turns::FileTurns;
 use self::flights::Flights;
 use self::forgotten::Forgotten;
 use self::handle_map::HandleMap;
-use self::home_open::Openings;
 use self::inode_map::{InodeMap, Subject};
 use self::later::UnmadeFiles;
 use self::lock_waiters::LockWaiters;
@@ -139,7 +141,10 @@ pub struct MountedFs {
     /// The kernel can be told that a name is not missing any more.
     expires_absences: AtomicBool,
     forgotten: Forgotten,
-    openings: Openings,
+    /// Of who opens a file to write it: who comes next may use what the first has open then.
+    openings: FileTurns,
+    /// Of who releases locks after a close(2) that has failed: a lock that is taken next must not go with them.
+    unlockings: FileTurns,
     unmade: UnmadeFiles,
     flights: Flights,
     lock_waiters: LockWaiters,
@@ -233,7 +238,8 @@ impl MountedFs {
             misses: Misses::default(),
             expires_absences: AtomicBool::new(false),
             forgotten: Forgotten::default(),
-            openings: Openings::default(),
+            openings: FileTurns::default(),
+            unlockings: FileTurns::default(),
             unmade: UnmadeFiles::default(),
             flights: Flights::default(),
             lock_waiters: LockWaiters::default(),

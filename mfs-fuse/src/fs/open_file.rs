@@ -59,6 +59,8 @@ pub struct OpenFile {
     pub job: UserJob,
     /// Whether what is written through it may be kept back.
     pub writes_behind: bool,
+    /// How often it was read without a lease, if it is such that it could have one.
+    pub unleased_reads: Option<AtomicU32>,
     /// The times of the file when it was read last and that could have changed the first of them: of the last access,
     /// of data and of attributes.
     read_at: Mutex<Option<[Timestamp; 3]>>,
@@ -162,6 +164,7 @@ impl OpenFile {
             writer: AtomicU32::new(0),
             syncs: false,
             writes_behind: false,
+            unleased_reads: None,
             read_at,
             described,
             copy,
@@ -223,7 +226,11 @@ impl OpenFile {
     /// # Errors
     /// Why not.
     pub fn check(&self) -> Result<(), Errno> {
-        self.lost.get().map_or(Ok(()), |errno| Err(*errno))
+        self.lost.get().map_or(Ok(()), |errno| Err(*errno))?;
+        let Backing::Remote(remote) = &self.backing else { return Ok(()) };
+        // Its locks may be on another open of the home than the one that it reads and writes through.
+        let apart = self.home_open().and_then(HomeOpen::apart);
+        self.number().into_iter().chain(apart).try_for_each(|open| remote.check(open))
     }
 
     /// Makes sure that its home knows of the open, and says by which number.

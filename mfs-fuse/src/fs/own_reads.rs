@@ -10,6 +10,7 @@
 //! What programs reach without read(2), mappings and sendfile(2), has no such question: see `pages`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
@@ -24,6 +25,11 @@ use super::io::Keeps;
 use super::pages::Key;
 use super::process::Asker;
 use super::{MountedFs, Request};
+
+/// Whether the reading of this number, of those without a lease, asks for one. Ever fewer do: some files never get it.
+const fn asks(reading: u32) -> bool {
+    reading >= 32 && reading.is_power_of_two() || reading.is_multiple_of(1_024)
+}
 
 // === impl MountedFs ===
 
@@ -103,6 +109,19 @@ impl MountedFs {
         // Local processes may be making it longer, of which what is remembered learns a moment later.
         let attr = self.getattr_anew(&Request::of(asker), ino, Some(fh)).await?;
         Ok((attr, Duration::ZERO))
+    }
+
+    /// A file is read that came without that promise, as when somebody was still writing it. Now and then it is asked for: else
+    /// each read(2) would take a message for as long as the file is open.
+    pub(super) async fn ask_to_read_on(&self, open: &OpenFile, asker: Asker) {
+        let Some(reads) = &open.unleased_reads else { return };
+        let cache = self.cache.node(open.node);
+        if cache.is_granting()
+            && cache.reading(since_boot(), open.home).is_none()
+            && asks(reads.fetch_add(1, Relaxed).wrapping_add(1))
+        {
+            self.ask_to_read(open, asker).await;
+        }
     }
 
     /// Asks the home for the promise that the kernel may read a file by itself, which goes with each opening of it.

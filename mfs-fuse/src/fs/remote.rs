@@ -68,6 +68,14 @@ impl Remote {
         self.peers.new_open(self.node)
     }
 
+    /// Whether an open can be used still.
+    ///
+    /// # Errors
+    /// That of [`Peers::check`].
+    pub fn check(&self, open: OpenId) -> Result<(), Errno> {
+        self.peers.check(open)
+    }
+
     /// Ends the sessions with all nodes: locks and opens end there at once.
     pub async fn end(&self) {
         self.peers.end().await;

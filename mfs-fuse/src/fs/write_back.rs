@@ -18,7 +18,7 @@ use mfs::types::{DataVersion, Errno, NodeId};
 use super::MountedFs;
 use super::backlog::{Full, Key, Piece};
 use super::handle_map::{Handle, OpenFile};
-use super::pages::Stored;
+use super::pages::{PAGE, Stored};
 use super::process::Asker;
 use super::write_behind::unless_killed;
 
@@ -39,36 +39,43 @@ impl MountedFs {
         let open = handle.as_open().ok_or(Errno::IsDir)?;
         let key = (open.node, open.home);
         self.write_kept_for(asker, key, None).await?;
+        // Up to where it has gone into the backlog.
+        let mut kept = 0;
         for Stored { piece, known } in self.cache.pages.stored(key, offset, data) {
-            let (offset, data) = (offset + piece.start as u64, data.slice(piece));
-            let later = known.map(|known| Piece {
-                handle: handle.clone(),
-                offset,
-                data: data.clone(),
-                known,
-            });
-            let error = match &later {
-                // After what waits, or that would undo it.
-                Some(_) if self.backlog.has(key) => Errno::HostDown,
-                _ => match self.write_stored(asker, open, offset, data, known).await {
-                    Ok(()) => continue,
-                    Err(errno) => errno,
-                },
-            };
-            match later.filter(|_| is_away(error)).map(|piece| self.backlog.push(key, piece)) {
-                Some(Ok(true)) => {
-                    let fs = Arc::clone(self);
-                    tokio::spawn(async move { fs.write_backlog(key).await });
-                }
-                Some(Ok(false)) => {}
-                Some(Err(Full)) | None => {
-                    note_loss(open, offset, error);
-                    return Err(error);
-                }
+            if piece.end <= kept {
+                continue;
             }
+            // After what waits, or that would undo it; nor is the home waited for twice.
+            let waits = if known.is_some() { self.backlog.has(key) } else { kept > 0 };
+            let (at, bytes) = (offset + piece.start as u64, data.slice(piece.clone()));
+            let written = if waits {
+                Err(Errno::HostDown)
+            } else {
+                self.write_stored(asker, open, at, bytes, known).await
+            };
+            let Err(errno) = written else { continue };
+            // Whole pages: in a conflict copy a byte that has become zero would look like a hole.
+            let from = kept.max(piece.start / PAGE * PAGE);
+            kept = data.len().min(piece.end.next_multiple_of(PAGE));
+            // Of a page that was not leased nobody can tell later whether others have changed it.
+            let known = known.unwrap_or(DataVersion::UNKNOWN);
+            let (offset, data) = (offset + from as u64, data.slice(from..kept));
+            self.put_off(open, errno, Piece { handle: Arc::clone(handle), offset, data, known })?;
         }
         // The kernel is told of no error: what it has written is kept, and whom it would tell is not known.
         u32::try_from(data.len()).map_err(|_| Errno::Inval)
+    }
+
+    /// Has the kernel write back the pages of a file that programs have stored into. Its home asks only other mounts for that.
+    ///
+    /// # Errors
+    /// EINTR if who waits is killed.
+    pub(super) async fn write_pages(&self, asker: Asker, key: Key) -> Result<(), Errno> {
+        let pages = &self.cache.pages;
+        if pages.may_be_stored_into(key) {
+            unless_killed(asker, pages.empty(key)).await?;
+        }
+        unless_killed(asker, pages.settle(key)).await
     }
 
     /// Waits until what of the file could not be written is.
@@ -158,7 +165,12 @@ impl MountedFs {
         data: Bytes,
         known: Option<DataVersion>,
     ) -> Result<(), Errno> {
-        let number = open.bring_home(asker).await?;
+        // The kernel writes back through any open. What is compared at the home does no harm, though that one has lost its locks.
+        let number = match open.home_open().filter(|home| known.is_some() && home.apart().is_some())
+        {
+            Some(shared) => shared.number(),
+            None => open.bring_home(asker).await?,
+        };
         let write = op::Write { pages: true, known, ..op::Write::new(number, offset, data) };
         let written = self.change_data(open, asker, write).await?;
         self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
@@ -212,20 +224,32 @@ impl MountedFs {
         };
         for op::Piece { offset, data } in pieces {
             let piece = Piece { handle: Arc::clone(handle), offset, data, known };
-            match is_away(errno).then(|| self.backlog.push(key, piece)) {
-                Some(Ok(true)) => {
-                    let fs = Arc::clone(self);
-                    tokio::spawn(async move { fs.write_backlog(key).await });
-                }
-                Some(Ok(false)) => {}
-                Some(Err(Full)) | None => {
-                    note_loss(open, offset, errno);
-                    self.cache.node(open.node).has_refused(since_boot());
-                    let opens = self.handles.writers_of(open.node, open.home);
-                    return self.conflicts.owe(key, opens, errno);
-                }
+            if self.put_off(open, errno, piece).is_err() {
+                self.cache.node(open.node).has_refused(since_boot());
+                let opens = self.handles.writers_of(open.node, open.home);
+                return self.conflicts.owe(key, opens, errno);
             }
         }
+    }
+
+    /// Has what could not be written wait for its home.
+    ///
+    /// # Errors
+    /// Why it could not, if that is final or there is no room: it is lost.
+    fn put_off(self: &Arc<Self>, open: &OpenFile, errno: Errno, piece: Piece) -> Result<(), Errno> {
+        let (key, offset) = ((open.node, open.home), piece.offset);
+        match is_away(errno).then(|| self.backlog.push(key, piece)) {
+            Some(Ok(true)) => {
+                let fs = Arc::clone(self);
+                tokio::spawn(async move { fs.write_backlog(key).await });
+            }
+            Some(Ok(false)) => {}
+            Some(Err(Full)) | None => {
+                note_loss(open, offset, errno);
+                return Err(errno);
+            }
+        }
+        Ok(())
     }
 }
 

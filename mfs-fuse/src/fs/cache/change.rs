@@ -5,7 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mfs::client::Answered;
+use mfs::client::{Answered, Late};
+use mfs::clock::since_boot;
 use mfs::lease::{Ended, OwnChange, Touch};
 use mfs::types::op::Entry;
 use mfs::types::{Attr, FileId, FileName, InodeNo, Leases, RenameFlags};
@@ -250,6 +251,27 @@ impl Changing {
         self.finish(now, answer, Leases::DIRECTORY, &[], |_, _| {});
     }
 
+    /// Ends a change that was given up, when its home has answered after all.
+    fn end_late(self, late: Late) {
+        self.node.with(|inner| {
+            self.touches.iter().for_each(|(ino, leases)| inner.memory.drop_under(*ino, *leases));
+        });
+        if let Some((behind, file)) = &self.data {
+            behind.gave_up(*file, late.clone());
+        }
+        tokio::spawn(async move {
+            if late.is_answered().await {
+                self.finish(
+                    since_boot(),
+                    &Answered::without(Ok(())),
+                    Leases::empty(),
+                    &[],
+                    |_, _| {},
+                );
+            }
+        });
+    }
+
     fn finish<T>(
         mut self,
         now: Duration,
@@ -258,6 +280,9 @@ impl Changing {
         grants: &[Touch],
         correct: impl FnOnce(&mut Memory, &Ended),
     ) {
+        if let Some(late) = &answer.late {
+            return self.end_late(late.clone());
+        }
         let Some(own) = self.own.take() else { return };
         let touches = std::mem::take(&mut self.touches);
         self.node.with(|inner| {

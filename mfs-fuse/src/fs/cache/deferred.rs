@@ -111,6 +111,11 @@ impl Deferred {
         if let Some(attributes) = self.attributes.take() {
             attributes.end(now, answer);
         }
+        // It may yet be done, and nothing would be asked back for that.
+        if !answer.is_final {
+            Changing::begin(Arc::clone(&self.node), &[(self.directory, Leases::DIRECTORY)])
+                .end(now, answer);
+        }
         self.outcome = answer.result.is_ok().then(|| (now, file.map_or(Name::Absent, Name::from)));
     }
 }

@@ -65,7 +65,7 @@ impl MountedFs {
             let seen = Some(DataVersion::of(&attr));
             let unlink = op::Unlink { parent: directory, name, known: vec![file], returns, seen };
             let answer = backing.call_leased(&origin, unlink).await;
-            unnaming.end(since_boot(), &Answered::without(Ok(())));
+            unnaming.end(since_boot(), &Answered { changed: Vec::new(), ..answer.clone() });
             deferred.end(since_boot(), &answer, None);
             if let Err(errno) = answer.result {
                 fs.has_not_done(&under_way.change, errno);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use mfs::types::DataVersion;
 
 /// The unit in which it is kept; no page of a kernel is smaller.
-pub(super) const PAGE: usize = 4096;
+pub const PAGE: usize = 4096;
 
 /// Some bytes of a piece of data.
 pub(super) type Piece = std::ops::Range<usize>;

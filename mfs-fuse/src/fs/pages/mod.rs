@@ -34,9 +34,9 @@ use mfs::failpoint::{self, Point};
 use mfs::sync::Mutex;
 use mfs::types::op::ReadData;
 use mfs::types::{DataVersion, FileName, InodeNo, Leases, NodeId};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-pub use self::base::Stored;
+pub use self::base::{PAGE, Stored};
 use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
 use self::locked::Locked;
 pub use self::unused::Unused;
@@ -44,6 +44,9 @@ pub use self::unused::Unused;
 /// How many READs of one node's files wait for a lease at a time; those of files that are leased need not
 /// wait, and must not find all of the session's room taken.
 const MOST_WAITING: usize = 16;
+
+/// How often a READ that waits for its turn looks whether it still needs one.
+const TURN_PATIENCE: Duration = Duration::from_millis(50);
 
 /// How often it is looked whether leases have run out; less than what clients stop short of their term.
 pub const LOOK: Duration = Duration::from_millis(250);
@@ -163,10 +166,8 @@ impl Pages {
         opens: bool,
     ) -> Filling {
         let range = offset..offset.saturating_add(u64::from(size));
-        let is_held = |file: &FilePages| file.is_leased() || file.is_asked_back();
         loop {
-            let leased = opens || self.files.lock().get(&key).is_some_and(is_held);
-            let turn = if leased { None } else { self.turn(key.0).acquire_owned().await.ok() };
+            let turn = if opens { None } else { self.wait_for_turn(key).await };
             let start = self.files.lock().entry(key).or_default().begin(ino, &range);
             match start {
                 Start::Now(fill) => {
@@ -179,6 +180,19 @@ impl Pages {
                 }
             }
         }
+    }
+
+    /// The turn to ask for a lease on a file; none is needed once that is held. Its return would wait for this READ, whose page is
+    /// locked, and those that have the turns may be waiting for that return.
+    async fn wait_for_turn(&self, key: Key) -> Option<OwnedSemaphorePermit> {
+        let is_held = |file: &FilePages| file.is_leased() || file.is_asked_back();
+        let mut turn = std::pin::pin!(async { self.turn(key.0).acquire_owned().await.ok() });
+        while !self.files.lock().get(&key).is_some_and(is_held) {
+            if let Ok(turn) = tokio::time::timeout(TURN_PATIENCE, &mut turn).await {
+                return turn;
+            }
+        }
+        None
     }
 
     /// As [`Self::begin`], of a file that is not being let go; does not wait.

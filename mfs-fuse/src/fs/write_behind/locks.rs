@@ -7,10 +7,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mfs::types::{Held, HeldLocks};
 use mfs::clock::{now, since_boot};
 use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
-use mfs::types::{Errno, LockOwner};
+use mfs::types::{Errno, Held, HeldLocks, LockOwner};
 
 use super::{Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::NodeCache;
@@ -142,7 +141,8 @@ impl MountedFs {
             && self.lock_here(&handle, Held { owner, family, kind, range, taking })
     }
 
-    /// Tells the home of a file which locks are held on it. To be called after it was noted that a lock may be taken there.
+    /// Tells the home of a file which locks are held on it, before it is asked about one of this kind. To be called after it was
+    /// noted that a lock may be taken there.
     ///
     /// # Errors
     /// The home is out of reach, and knows nothing yet; EINTR if who waits is killed.
@@ -150,7 +150,13 @@ impl MountedFs {
         self: &Arc<Self>,
         asker: Asker,
         key: Key,
+        kind: LockKind,
     ) -> Result<(), Errno> {
+        // It may open the file once more then, on one of few threads, which waits for the lease. To return that must take none.
+        if kind != LockKind::Unlock {
+            self.write_kept_for(asker, key, None).await?;
+            drop(unless_killed(asker, self.unlockings.turn(key)).await?);
+        }
         unless_killed(asker, self.tell_locks(key)).await?
     }
 

@@ -13,6 +13,7 @@
 //! under way.
 
 mod closing;
+mod given_up;
 mod locks;
 mod parts;
 mod reading;
@@ -37,6 +38,7 @@ use mfs::types::{Attr, DataVersion, Errno, InodeNo, Leases, NodeId, SetAttr};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 pub use self::closing::Used;
+use self::given_up::GivenUp;
 use self::locks::Locks;
 use self::parts::{PART, Parts};
 use self::seen::Seen;
@@ -69,6 +71,7 @@ pub struct WriteBehind {
     bytes: AtomicUsize,
     /// How many are known beside those.
     seen_bytes: Arc<AtomicUsize>,
+    given_up: GivenUp,
     /// Who writes them.
     fs: OnceLock<Weak<MountedFs>>,
 }
@@ -440,9 +443,11 @@ impl MountedFs {
         is_kept.then_some(u32::try_from(data.len()).ok()?)
     }
 
-    /// Whether the kernel keeps nothing of a file, and nothing of it waits for a home that was away.
+    /// Whether the kernel keeps nothing of a file, and nothing of it waits for a home that was away, or was given up.
     pub(super) fn is_plain(&self, key: Key) -> bool {
-        !self.cache.pages.is_known(key) && !self.backlog.has(key)
+        !self.cache.pages.is_known(key)
+            && !self.backlog.has(key)
+            && self.cache.behind.given_up.of(key).is_empty()
     }
 
     /// A node has answered to the opening of a file with its attributes. To be called before the change is ended that

@@ -7,12 +7,14 @@
 use std::sync::Arc;
 
 use mfs::clock::since_boot;
-use mfs::types::{Attr, Errno, InodeNo, SetAttr, SetTime, Timestamp, Xattrs};
+use mfs::types::{Attr, Caller, Errno, InodeNo, SetAttr, SetTime, Timestamp, Xattrs};
 use mfs::wire::features;
 
 use super::{Batch, Key, MountedFs, WriteBehind, unless_killed};
+use crate::fs::Request;
 use crate::fs::cache::NodeCache;
 use crate::fs::handle_map::Handle;
+use crate::fs::home_open::is_same_user;
 use crate::fs::inode_map::Subject;
 use crate::fs::process::Asker;
 
@@ -49,17 +51,20 @@ impl MountedFs {
     /// Why they could not be set; EINTR if who waits is killed.
     pub(in crate::fs) async fn set_with_kept(
         self: &Arc<Self>,
-        asker: Asker,
+        request: &Request,
         key: Key,
         set: &SetAttr,
     ) -> Result<bool, Errno> {
+        let asker = request.asker;
         if set.size.is_some() || !self.cache.node(key.0).has(features::SETS) {
             return Ok(false);
         }
         let Some(turn) = unless_killed(asker, self.cache.behind.turn(key)).await? else {
             return Ok(false);
         };
-        let Some(is_written) = self.cache.behind.set_now(key, asker, set) else { return Ok(false) };
+        let Some(is_written) = self.cache.behind.set_now(key, &request.caller, set) else {
+            return Ok(false);
+        };
         // Who has set the owner or mode of what he has written mostly closes it next.
         let (behind, cache) = (&self.cache.behind, self.cache.node(key.0));
         let last = if is_written { behind.take_last(key, None, &cache) } else { None };
@@ -107,20 +112,24 @@ impl WriteBehind {
         let attr = file.attr.as_ref().filter(|attr| may_wait(set, attr, defers(attr)))?;
         if file.batch.is_none() {
             // It is about to be written.
-            let writer = writer().filter(|handle| writes_behind(handle))?;
-            let batch = Batch::begin(since_boot(), key, &writer, cache);
-            file.batch = Some(batch).filter(|batch| batch.is_of(asker, set));
+            let writer =
+                writer().filter(|handle| writes_behind(handle) && is_of(handle, asker, set))?;
+            file.batch = Some(Batch::begin(since_boot(), key, &writer, cache));
         }
-        let batch = file.batch.as_mut().filter(|batch| batch.is_of(asker, set))?;
+        let batch = file.batch.as_mut().filter(|batch| is_of(&batch.handle, asker, set))?;
         batch.set = batch.set.followed_by(set);
         Some(foreseen(attr, &batch.set, batch.parts.end()))
     }
 
     /// Adds what is set to what is about to be taken out. Whether that has data; `None` if there is nothing, or somebody else's.
-    fn set_now(&self, key: Key, asker: Asker, set: &SetAttr) -> Option<bool> {
+    fn set_now(&self, key: Key, caller: &Caller, set: &SetAttr) -> Option<bool> {
         let mut files = self.files.lock();
         let batch = files.get_mut(&key).and_then(|file| file.batch.as_mut());
-        batch.filter(|batch| batch.is_of(asker, set)).map(|batch| {
+        // It is set with the groups and capabilities that its opener had.
+        let is_his = |batch: &&mut Batch| {
+            batch.handle.as_open().is_some_and(|open| is_same_user(open.caller(), caller))
+        };
+        batch.filter(is_his).map(|batch| {
             batch.set = batch.set.followed_by(set);
             batch.is_awaited = true;
             batch.parts.bytes() > 0
@@ -128,17 +137,13 @@ impl WriteBehind {
     }
 }
 
-// === impl Batch ===
-
-impl Batch {
-    /// Whether it is written by this user: what is set may be set by the same. An owner only by the same process, since another may
-    /// have other groups or capabilities.
-    fn is_of(&self, asker: Asker, set: &SetAttr) -> bool {
-        let Some(opener) = self.handle.as_open().map(|open| open.caller()) else { return false };
-        let is_same = || opener.pid == asker.tid || opener.pid == asker.pid();
-        (opener.uid, opener.gid) == (asker.uid, asker.gid)
-            && (set.uid.is_none() && set.gid.is_none() || is_same())
-    }
+/// Whether an open is this user's: what is set may be set by the same. An owner only by the same process, since another may
+/// have other groups or capabilities.
+fn is_of(handle: &Handle, asker: Asker, set: &SetAttr) -> bool {
+    let Some(opener) = handle.as_open().map(|open| open.caller()) else { return false };
+    let is_same = || opener.pid == asker.tid || opener.pid == asker.pid();
+    (opener.uid, opener.gid) == (asker.uid, asker.gid)
+        && (set.uid.is_none() && set.gid.is_none() || is_same())
 }
 
 /// What a file will be like that is like this now, when this is set of it and it is written up to `end`; 0 if it is not written.
