@@ -89,3 +89,46 @@ for thread in threads: thread.join()";
         n2.run("touch /tmp/stop");
     });
 }
+
+/// Two opens of one user are one at the home, and the lock is on a third.
+#[test]
+fn a_lost_lock_fails_its_own_open_and_no_other() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("cd /data && echo 0 >shared && echo 0 >alone");
+    let program = "import fcntl, os; os.chdir('/mfs/n1/data')
+other, shared, alone = [os.open(name, os.O_RDWR) for name in ['shared', 'shared', 'alone']]
+for fd in (shared, alone): fcntl.flock(fd, fcntl.LOCK_EX)
+def said(call):
+    try: call()
+    except OSError as error: return error.errno
+def write(fd, data): os.pwrite(fd, data, 0); os.fsync(fd); os.fstat(fd)
+print('begun', flush=True); input()
+print(said(lambda: write(shared, b'late')), said(lambda: write(other, b'o')), said(lambda: os.fstat(os.open('alone', os.O_PATH))))";
+    let said = n2.run_paused(program, &[], || {
+        n2.partition();
+        n1.run("cd /data && for f in shared alone; do flock $f sh -c \"echo 7777 >$f\"; done");
+        n2.heal();
+    });
+    assert_eq!(said, "5 None None");
+    assert_eq!(n1.run("cat /data/shared"), "o777");
+}
+
+#[test]
+fn a_new_open_does_not_share_one_that_is_lost() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("echo 0 >/data/f");
+    let program = "import os; f = '/mfs/n1/data/f'; os.open(f, os.O_WRONLY)
+print('begun', flush=True); input()
+new = os.open(f, os.O_WRONLY); os.write(new, b'1'); os.fsync(new)";
+    n2.run_paused(program, &[], || {
+        n1.run("cat /data/f && chattr +i /data/f");
+        n1.kill_daemon();
+        n1.start();
+        n2.try_run("mkdir /mfs/n1/data/after");
+        n1.run("chattr -i /data/f");
+        assert_eq!(n2.mount_figures()["mfs_client_reclaims_failed_total"], 1);
+    });
+    assert_eq!(n1.run("cat /data/f"), "1");
+}

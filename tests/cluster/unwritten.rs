@@ -399,3 +399,57 @@ os.unlink('second'); there[:4] = b'mine'; print('begun', flush=True); input()";
         n2.try_run("cat /data/*conflict*").stdout.trim() == "mine"
     });
 }
+
+/// Beside a local writer no page is leased. The moment until it is dropped is made to last.
+#[test]
+fn what_was_stored_without_a_lease_is_kept_apart_if_the_node_is_cut_off() {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n3] = [1, 3].map(|number| cluster.node(number));
+    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=drop=hold mount -t mfs -o timeo=2 mfs /mfs");
+    let logged = |words: &str| n1.run("cat /run/mfs/mfs-fuse.log").contains(words);
+    let local = "file = open('/data/f', 'w'); print('begun', flush=True); input()";
+    n3.run_paused(local, &[], || {
+        let storer = Storer::start(&cluster);
+        eventually("its pages are about to go", LONG, || logged("fail point drop"));
+        n1.partition();
+        n1.run("echo >/run/mfs/go-on");
+        eventually("they wait for their home", LONG, || {
+            assert!(!logged("what was written here is lost"));
+            logged("stored bytes are kept here")
+        });
+        n3.run("printf local | dd of=/data/f conv=notrunc status=none");
+        n1.heal();
+        let copy = "/data/f.mfs-conflict-n1-1";
+        eventually("they are kept apart", LONG, || {
+            n3.try_run(&format!("grep -q mine {copy}")).status.success()
+        });
+        assert_eq!(bytes(n3, copy, 8, 8), "..mine..");
+        assert_eq!(bytes(n3, "/data/f", 0, 8), "local...");
+        assert_eq!(storer.end(n1), TOLD);
+        n3.run("grep -q also /data/f*");
+    });
+}
+
+#[test]
+fn a_second_conflict_leaves_the_copy_of_the_first_alone() {
+    let cluster = Setup::nodes(3).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("echo . >/data/f");
+    for turn in [1, 2] {
+        let program = format!(
+            "import mmap, os; there = mmap.mmap(os.open('/mfs/n2/data/f', os.O_RDWR), 0)
+there[:1] = b'{turn}'; print('begun', flush=True); input()"
+        );
+        n1.run_paused(&program, &[], || {
+            n1.stop();
+            // The reading returns when n1's lease is over.
+            cluster.node(3).run("cat /mfs/n2/data/f");
+            n2.run("echo . >/data/f");
+            n1.start();
+            eventually("it is kept apart", LONG, || {
+                n2.try_run(&format!("grep -q {turn} /data/*conflict*")).status.success()
+            });
+        });
+    }
+    assert_eq!(n2.run("cat /data/f*"), ".\n1\n2");
+}

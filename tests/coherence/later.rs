@@ -14,6 +14,9 @@ cases! {
         a_new_file_gets_what_its_directory_and_its_maker_say,
         what_both_make_is_made_once,
         a_removed_file_is_gone_for_whoever_looks,
+        a_name_that_another_kernel_knows_is_gone_at_once,
+        a_directory_has_its_new_time_at_once,
+        who_syncs_a_directory_syncs_what_others_have_made_there,
         a_name_is_free_as_soon_as_it_is_removed,
         a_closed_file_is_whole_for_whoever_opens_it,
         a_file_is_closed_to_others_as_soon_as_its_mode_says,
@@ -151,6 +154,43 @@ fn a_removed_file_is_gone_for_whoever_looks(two: &Two<'_>) {
     }
     assert_eq!(two.b.pread(held, 3, 0).unwrap(), b"f50", "it is open");
     two.b.rmdir("d").unwrap();
+}
+
+fn a_name_that_another_kernel_knows_is_gone_at_once(two: &Two<'_>) {
+    for (directory, remover, other) in [("d", &two.a, &two.b), ("e", &two.b, &two.a)] {
+        let name = format!("{directory}/f");
+        // What is not changed for a second is leased.
+        other.shell(&format!(
+            "mkdir {directory}; : >{name}; sleep 1.2; ls -l {directory}; stat {name} {name}"
+        ));
+        remover.put(&format!("{directory}/new"), b"").unwrap();
+        remover.list(directory).unwrap();
+        remover.unlink(&name).unwrap();
+        assert_eq!(other.stat(&name).map(drop), Err(Errno::NOENT));
+    }
+}
+
+fn a_directory_has_its_new_time_at_once(two: &Two<'_>) {
+    for (directory, maker, other) in [("d", &two.a, &two.b), ("e", &two.b, &two.a)] {
+        maker.shell(&format!("mkdir {directory}; touch -d @5 {directory}; ls {directory}"));
+        let before = maker.stat(directory).unwrap().modified;
+        maker.open(&format!("{directory}/f"), O_WRONLY | O_CREAT).unwrap();
+        assert!(other.stat(directory).unwrap().modified > before);
+    }
+}
+
+fn who_syncs_a_directory_syncs_what_others_have_made_there(two: &Two<'_>) {
+    let beside = two.at_home();
+    for (directory, maker, other) in [("d", &two.a, &two.b), ("e", &two.b, &two.a)] {
+        maker.mkdir(directory).unwrap();
+        let held = other.open(directory, O_RDONLY).unwrap();
+        maker.put(&format!("{directory}/first"), b"").unwrap();
+        maker.list(directory).unwrap();
+        let name = format!("{directory}/f");
+        maker.open(&name, O_WRONLY | O_CREAT).unwrap();
+        other.fsync(held).unwrap();
+        assert_eq!(beside.size(&name), Ok(0));
+    }
 }
 
 fn a_name_is_free_as_soon_as_it_is_removed(two: &Two<'_>) {

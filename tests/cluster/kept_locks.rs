@@ -1,0 +1,95 @@
+//! Locks on files of which a mount keeps something back: none waits for its own lease, and none stays behind.
+
+use std::time::Duration;
+
+use mfs_tests::{Setup, eventually};
+
+use super::stopped::{BEGIN, all_recalls_were_answered, while_stopped};
+
+const LONG: Duration = Duration::from_secs(30);
+
+#[test]
+fn the_lock_of_a_second_owner_is_told_when_the_first_has_unlocked_his_range() {
+    let cluster = Setup::nodes(2).up();
+    let program = "f = os.open('f', os.O_CREAT | os.O_RDWR); os.write(f, b'x')
+for how in (LOCK_EX | LOCK_NB, LOCK_UN): lockf(f, how, 1); tell(f)
+fcntl(f, F_OFD_SETLK, BYTE); pause()";
+    cluster.node(1).run_paused(&format!("{BEGIN}{program}"), &[], || {
+        cluster.node(2).run("cat /data/f && grep -q OFDLCK.*:$(stat -c %i /data/f) /proc/locks");
+    });
+    all_recalls_were_answered(&cluster);
+}
+
+#[test]
+fn who_has_locked_through_two_opens_leaves_nothing_open() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("cp /bin/true /data");
+    let program = "files = [os.open('true', os.O_RDWR) for _ in range(2)]
+for f in files: lockf(f, LOCK_EX, 1); lockf(f, LOCK_UN, 1)
+for f in files: os.close(f)
+pause()";
+    n1.run_paused(&format!("{BEGIN}{program}"), &[], || {
+        eventually("it can be run", LONG, || n2.try_run("/data/true").status.success());
+    });
+}
+
+/// They are more than the home has threads for one node.
+#[test]
+fn many_who_only_write_lock_their_files_at_once() {
+    let cluster = Setup::nodes(2).up();
+    let program = "files = [os.open(str(n), os.O_CREAT | os.O_WRONLY) for n in range(40)]
+for f in files: os.write(f, b'x')
+pause(); together(lambda f: (os.write(f, b'x'), lockf(f, LOCK_EX)), files)";
+    while_stopped(&cluster, program);
+    all_recalls_were_answered(&cluster);
+}
+
+/// They are more than a session has under way.
+#[test]
+fn a_lock_is_told_before_the_opens_that_wait_for_it() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run("echo >/data/f");
+    let program = "f = os.open('f', os.O_RDWR); lockf(f, LOCK_EX); os.stat('f')
+pause(); together(lambda _: os.open('f', os.O_WRONLY | os.O_APPEND), range(200))";
+    while_stopped(&cluster, program);
+    all_recalls_were_answered(&cluster);
+}
+
+#[test]
+fn an_open_is_told_before_those_that_wait_for_it() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run("echo >/data/f");
+    let program = "open('f').read(); f = open('f')
+pause(); together(lambda _: os.open('f', os.O_WRONLY | os.O_APPEND), range(200))";
+    while_stopped(&cluster, program);
+    all_recalls_were_answered(&cluster);
+}
+
+#[test]
+fn who_is_killed_while_he_closes_a_file_keeps_no_lock() {
+    let cluster = Setup::nodes(2).up();
+    let program = "f = os.open('f', os.O_CREAT | os.O_RDWR)
+if not os.fork():
+    lockf(f, LOCK_EX); tell(f); os.write(f, b'x'); pause()
+    signal.alarm(1); os.write(f, b'x'); os.close(f); os._exit(0)
+os.wait(); go_on()
+signal.alarm(30); lockf(f, LOCK_EX)";
+    while_stopped(&cluster, program);
+}
+
+#[test]
+fn a_lock_is_taken_anew_after_an_unlocking_that_was_given_up() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=1").up();
+    let program =
+        "f = os.open('f', os.O_CREAT | os.O_RDWR); other = os.open('f', os.O_WRONLY | os.O_APPEND)
+if not os.fork():
+    os.close(other); lockf(f, LOCK_EX); pause()
+    assert said(lockf, f, LOCK_UN); go_on(); time.sleep(2)
+    os.write(f, b'x'); lockf(f, LOCK_EX)
+    if not os.fork(): os._exit(not said(lockf, os.open('f', os.O_RDWR), LOCK_EX | LOCK_NB))
+    os._exit(os.wait()[1] != 0)
+while not os.path.exists('/tmp/asked'): time.sleep(0.01)
+os.close(other); assert os.wait()[1] == 0";
+    while_stopped(&cluster, program);
+}
