@@ -1,9 +1,11 @@
 """One short round of scripts/bench-pairs, inside a node. A group gives its rows with their microseconds; what it leaves in its directory, the next round finds."""
 import contextlib
+import fcntl
 import json
 import mmap
 import os
 import random
+import resource
 import sqlite3
 import subprocess
 import sys
@@ -303,6 +305,23 @@ def repeats(directory, _inputs):
     run("rm *")
 
 
+def held(directory, _inputs):
+    """A program has thousands of files open, or one as often."""
+    count = 8000
+    resource.setrlimit(resource.RLIMIT_NOFILE, (2 * count, 2 * count))
+    os.chdir(directory)
+    hold = lambda names: [os.open(name, os.O_CREAT | os.O_RDWR | os.O_APPEND, 0o644) for name in names]
+    often = lambda act: growth.each(lambda _: act(), range(300))
+    files = hold(["one"] * count)
+    yield "lock and unlock a file that is open 8,000 times", often(lambda: [fcntl.lockf(files[0], how) for how in (fcntl.LOCK_EX, fcntl.LOCK_UN)])
+    growth.each(os.close, files)
+    files = hold(growth.names(count))
+    yield "chmod +x beside 8,000 open files", often(lambda: os.chmod(".", 0o755))
+    growth.each(lambda file: fcntl.lockf(file, fcntl.LOCK_SH), files)
+    yield "open and close beside 8,000 locked files", often(lambda: os.close(*hold(["one"])))
+    growth.each(os.close, files)
+
+
 def shared(directory, inputs):
     """Files of a project as a member finds them: they are another's, and have an access control list and a label."""
     member, files = "setpriv --reuid 1000 --regid 1000 --groups 50", f"{directory}/a/b"
@@ -407,7 +426,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats}
+    "repeats": repeats, "held": held}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
