@@ -6,7 +6,7 @@
 
 use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use rustix::fs::{FlockOperation, OFlags, flock};
 
@@ -131,16 +131,13 @@ impl OpenFile {
         let description = loop {
             match (owners.get(&key), new.take()) {
                 (Some(held), _) if held.writes || kind != LockKind::Exclusive => {
-                    if held.through != self.0.serial {
-                        held.process.store(true, Ordering::Relaxed);
-                    }
+                    held.through.lock().insert(self.0.serial);
                     break Arc::clone(held);
                 }
                 (None, _) if kind == LockKind::Unlock => return Ok(()),
                 (None, Some(first)) => break first,
                 (Some(held), Some(wider)) => {
                     // A description locks through itself alone, and this open permits what that one did not.
-                    wider.process.store(true, Ordering::Relaxed);
                     held.move_locks_to(&wider)?;
                     owners.insert(key, Arc::clone(&wider));
                     break wider;
@@ -187,8 +184,7 @@ impl OpenFile {
         Ok(Arc::new(Description {
             carrier: Arc::new(carrier),
             writes,
-            through: self.0.serial,
-            process: AtomicBool::new(false),
+            through: Mutex::new([self.0.serial].into()),
             number: self.0.number,
             taken: Mutex::new(Taken { taking: Taking::default(), at: clock::now() }),
             _slot: slot,
@@ -214,6 +210,8 @@ impl Description {
     /// Takes on another description the locks that this one has and that one has not: shared ones, where this
     /// one is not open for writing; these do not exclude each other, so at no moment are they given up.
     pub(super) fn move_locks_to(&self, other: &Self) -> Result<(), Errno> {
+        let through = self.through.lock().clone();
+        other.through.lock().extend(through);
         self.carrier
             .ranges()
             .into_iter()

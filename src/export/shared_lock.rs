@@ -6,7 +6,6 @@
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{FlockOperation, flock};
 
@@ -90,16 +89,12 @@ impl OpenFile {
         let key = (self.inode()?, lock.owner);
         let mut owners = self.0.tenant.owners.lock();
         let before = owners.get(&key).cloned();
-        let through_others = before.as_ref().is_some_and(|held| {
-            held.through != self.0.serial || held.process.load(Ordering::Relaxed)
-        });
         let taken = Taken { taking: Taking { parked: None, ..lock.taking }, at: clock::now() };
         let adopted = Description {
             carrier: Arc::clone(carrier),
             // It has been locked exclusively through it.
             writes: true,
-            through: self.0.serial,
-            process: AtomicBool::new(through_others),
+            through: Mutex::new([self.0.serial].into()),
             number: self.number(),
             taken: Mutex::new(taken),
             _slot,

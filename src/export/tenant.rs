@@ -1,8 +1,8 @@
 //! `Tenant`: what one session owns in an export, as a value whose end gives everything back.
 //!
-//! Lock order: `Tenant::owners`, then `RangeCarrier::held`, a leaf.
+//! Lock order: `Tenant::owners`, then `RangeCarrier::held` or `Description::through`, which are leaves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,10 +32,8 @@ pub(super) struct Description {
     pub(super) carrier: Arc<RangeCarrier>,
     /// Whether it is open for writing too, so that it can carry exclusive locks.
     pub(super) writes: bool,
-    /// The serial of the one open that its owner has locked through.
-    pub(super) through: u64,
-    /// Its owner has locked through another open as well, and so is a process.
-    pub(super) process: AtomicBool,
+    /// The serials of the opens that its owner has locked through, and that are not closed.
+    pub(super) through: Mutex<BTreeSet<u64>>,
     /// The number of the file.
     pub(super) number: InodeNo,
     /// How something was locked last.
@@ -141,16 +139,18 @@ impl Tenant {
         Arc::new(Self { holder, budget: budget.part(descriptors), owners: Mutex::default() })
     }
 
-    /// Releases the range locks of owners that locked through this open alone, which is closed for good.
+    /// Releases the range locks of owners that have locked through this open, which is closed for good, and through none that is left.
     ///
     /// An owner is a process or, with F_OFD_SETLK, an open description. The kernel does not say which, nor
     /// does it say that a description's locks end (locks_remove_posix leaves that to the file system). A
     /// process has lost its locks before, when it closed its descriptor (`OpenFile::release_owner`),
-    /// unless it took them again through another open.
+    /// unless that has failed.
     pub(super) fn release_through(&self, inode: InodeKey, serial: u64) {
         let of_file = (inode, LockOwner(0))..=(inode, LockOwner(u64::MAX));
-        let ends =
-            |held: &Description| held.through == serial && !held.process.load(Ordering::Relaxed);
+        let ends = |held: &Description| {
+            let mut through = held.through.lock();
+            through.remove(&serial) && through.is_empty()
+        };
         let ended: Vec<_> = self.owners.lock().extract_if(of_file, |_, held| ends(held)).collect();
         drop(ended); // closes them outside of the lock
     }

@@ -79,6 +79,21 @@ signal.alarm(30); lockf(f, LOCK_EX)";
 }
 
 #[test]
+fn locks_through_two_opens_go_with_the_last_though_closing_has_failed() {
+    let cluster = Setup::nodes(2).up();
+    let program = "if not os.fork():
+    files = [os.open('f', os.O_CREAT | os.O_RDWR) for _ in range(2)]
+    for at, f in enumerate(files): lockf(f, LOCK_EX, 1, at); tell(f)
+    os.write(f, b'x'); there = mmap.mmap(f, 1); there[0]; pause()
+    there[0] = 1; signal.alarm(1); os.close(f); os._exit(0)
+os.wait(); time.sleep(0.2); go_on()";
+    while_stopped(&cluster, program);
+    let lock =
+        "python3 -c 'from fcntl import *; lockf(open(\"/data/f\", \"a\"), LOCK_EX | LOCK_NB)'";
+    eventually("it is free", LONG, || cluster.node(2).try_run(lock).status.success());
+}
+
+#[test]
 fn a_lock_is_taken_anew_after_an_unlocking_that_was_given_up() {
     let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=1").up();
     let program =
