@@ -10,7 +10,7 @@ use foldhash::HashMap;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::lane::{Generation, Greeting, OpenLane, Reports, Told};
-use super::late::{Late, LateTeller};
+use super::late::{Finality, Late, LateTeller};
 use super::leases::{Answered, NodeLeases};
 use super::lost::LostOpens;
 use super::quiet::Quiet;
@@ -437,10 +437,10 @@ impl Driver {
             }
             Action::Extended(sent) => self.leases.extend(sent),
             Action::Answer(id, mut answer) => {
-                if !answer.is_final {
+                if answer.finality == Finality::Unknown {
                     let (teller, late) = Late::new();
                     self.late.insert(id, teller);
-                    answer.late = Some(late);
+                    answer.finality = Finality::Late(late);
                 }
                 if let Some(answering) = self.callers.remove(&id) {
                     drop(answering.send(answer)); // a caller that is gone gave up

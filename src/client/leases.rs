@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::late::Late;
+use super::late::Finality;
 use crate::clock;
 use crate::telemetry::metrics;
 use crate::types::op::Entry;
@@ -71,11 +71,8 @@ pub struct Answered<T> {
     pub leases: Leases,
     /// Attributes of what the operation has changed beside what the answer tells of; each is leased.
     pub changed: Vec<Attr>,
-    /// Whether it is known what became of the operation. If not it may yet be executed, until the session
-    /// is over.
-    pub is_final: bool,
-    /// If not: tells when it is over after all.
-    pub late: Option<Late>,
+    /// Whether it is known what became of the operation.
+    pub finality: Finality,
     /// It was done without asking, and so took no lease away: `changed` is remembered under those that are held.
     pub is_own: bool,
 }
@@ -132,15 +129,14 @@ impl<T> Answered<T> {
             result,
             leases: Leases::empty(),
             changed: Vec::new(),
-            is_final: true,
-            late: None,
+            finality: Finality::Final,
             is_own: false,
         }
     }
 
     /// The caller does not wait any more for what was perhaps sent.
     pub fn unknown(errno: Errno) -> Self {
-        Self { is_final: false, ..Self::without(Err(errno)) }
+        Self { finality: Finality::Unknown, ..Self::without(Err(errno)) }
     }
 
     /// The same with another view of what was answered.
@@ -150,8 +146,8 @@ impl<T> Answered<T> {
 
     /// The same with what becomes of the answer here.
     pub fn and_then<U>(self, view: impl FnOnce(T) -> Result<U, Errno>) -> Answered<U> {
-        let Self { result, leases, changed, is_final, late, is_own } = self;
-        Answered { result: result.and_then(view), leases, changed, is_final, late, is_own }
+        let Self { result, leases, changed, finality, is_own } = self;
+        Answered { result: result.and_then(view), leases, changed, finality, is_own }
     }
 }
 

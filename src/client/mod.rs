@@ -29,7 +29,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use late::Late;
+pub use late::{Finality, Late};
 pub use leases::{Answered, Keeper, LeaseKeeper, Returns, SessionLeases};
 pub use patience::{Interrupted, Patience};
 pub use peers::{Peers, PeersConfig};

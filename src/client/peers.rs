@@ -15,7 +15,7 @@ use super::Patience;
 use super::callers::Callers;
 use super::driver::{Command, Driver};
 use super::lane::Greeting;
-use super::late::{Late, LateTeller};
+use super::late::{Finality, Late, LateTeller};
 use super::leases::{Answered, Keeper, NodeLeases};
 use super::lost::LostOpens;
 use super::quiet::{OnContact, Quiet};
@@ -288,7 +288,7 @@ impl Peers {
             // Nothing was sent, so nothing is done twice.
             Some(ask)
                 if matches!(answered.result, Err(Errno::HostDown))
-                    && answered.is_final
+                    && answered.finality == Finality::Final
                     && patience.insists().await =>
             {
                 self.submit(&door, &caller, ask, patience, None).await
@@ -329,7 +329,7 @@ impl Peers {
             () = self.callers.interrupted(patience.interrupted.as_ref()) => {
                 let (teller, late) = Late::new();
                 waiting.teller = Some(teller);
-                Answered { late: Some(late), ..Answered::unknown(Errno::Intr) }
+                Answered { finality: Finality::Late(late), ..Answered::without(Err(Errno::Intr)) }
             }
             never = insisting, if may_insist => match never {},
         }

@@ -75,21 +75,26 @@ while there[0]: time.sleep(0.02)";
     while_stopped(&cluster, program);
 }
 
-#[test]
-fn a_directory_is_remembered_again_after_a_change_of_who_was_killed() {
-    let cluster = Setup::nodes(2).up();
+/// Waits until a command on n1 prints this without asking anybody.
+fn is_remembered(cluster: &Cluster, command: &str, output: &str) {
     let n1 = cluster.node(1);
-    cluster.node(2).run("mkdir /data/d && touch /data/d/f");
-    let program =
-        "os.listdir('d'); os.stat('d/f'); os.stat('d'); pause(); killed(os.unlink, 'd/f'); go_on()";
-    while_stopped(&cluster, program);
     let sent = || n1.mount_figures()["mfs_client_requests_sent_total"].clone();
     eventually("it takes no message", LONG, || {
         let before = sent();
         assert!(!before.is_null());
-        n1.run("ls /mfs/n2/data/d").is_empty() && sent() == before
+        n1.run(command).trim() == output && sent() == before
     });
-    n1.refused("stat /mfs/n2/data/d/f");
+}
+
+#[test]
+fn a_directory_is_remembered_again_after_a_change_of_who_was_killed() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run("mkdir /data/d && touch /data/d/f");
+    let program =
+        "os.listdir('d'); os.stat('d/f'); os.stat('d'); pause(); killed(os.unlink, 'd/f'); go_on()";
+    while_stopped(&cluster, program);
+    is_remembered(&cluster, "ls /mfs/n2/data/d", "");
+    cluster.node(1).refused("stat /mfs/n2/data/d/f");
 }
 
 /// Each truncation waits for a page that is being filled, and they are more than a session has under way.
@@ -109,8 +114,8 @@ together(lambda n: os.open(str(n), os.O_WRONLY | os.O_TRUNC), range(1, 161))";
 }
 
 /// Runs a program of n1 that has mapped `f`, 16 KiB of `o`, by the home's 19th open. The home holds back one answer until the program's `go_on`.
-fn while_held(point: &str, program: &str) -> Cluster {
-    let cluster = Setup::nodes(2).up();
+fn while_held(setup: Setup, point: &str, program: &str) -> Cluster {
+    let cluster = setup.up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.run("printf %16384s | tr ' ' o >/data/f && mkfifo /run/mfs/go-on");
     n2.kill_daemon();
@@ -137,14 +142,28 @@ f = os.open('f', os.O_RDWR); there = mmap.mmap(f, 0); begin = ThreadPoolExecutor
 fn what_was_stored_before_a_truncation_is_not_written_after_it() {
     let program = "there[5000] = 1; cut = begin(os.open, 'f', os.O_WRONLY | os.O_TRUNC)
 pause(); together(lambda _: there.flush(), [0]); cut.result()";
-    assert_eq!(while_held("Open@20", program).node(2).run("stat -c %s /data/f"), "0");
+    let cluster = while_held(Setup::nodes(2), "Open@20", program);
+    assert_eq!(cluster.node(2).run("stat -c %s /data/f"), "0");
 }
 
 #[test]
 fn what_is_stored_beside_a_copy_that_is_under_way_stays() {
     let program = "os.pwrite(f, b'copy', 9000); copy = begin(os.copy_file_range, f, f, 4, 9000, 2)
 pause(); there[:1] = b'm'; go_on(); copy.result(); there.flush()";
-    assert_eq!(while_held("CopyRange", program).node(2).run("head -c 7 /data/f"), "mocopyo");
+    let cluster = while_held(Setup::nodes(2), "CopyRange", program);
+    assert_eq!(cluster.node(2).run("head -c 7 /data/f"), "mocopyo");
+}
+
+/// While the first message lags more gathers than one takes.
+#[test]
+fn a_file_is_remembered_again_after_writes_whose_time_was_over() {
+    let program = "g = os.open('g', os.O_CREAT | os.O_RDWR)
+for _ in range(6): os.write(g, bytes(500_000))
+said(os.fsync, g); pause(); go_on(); signal.alarm(30)
+while said(os.fsync, g): time.sleep(0.1)";
+    let setup = Setup::nodes(2).mounted("dfsa=1,timeo=2");
+    let cluster = while_held(setup, "Write=lag,reply:Write@2", program);
+    is_remembered(&cluster, "stat -c %s /mfs/n2/data/g", "3000000");
 }
 
 /// Both ask for more pages than they may at once, of two files, in another order; a third node has those, and stands still.

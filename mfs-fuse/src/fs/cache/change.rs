@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mfs::client::{Answered, Late};
+use mfs::client::{Answered, Finality, Late};
 use mfs::clock::since_boot;
 use mfs::lease::{Ended, OwnChange, Touch};
 use mfs::types::op::Entry;
@@ -280,13 +280,13 @@ impl Changing {
         grants: &[Touch],
         correct: impl FnOnce(&mut Memory, &Ended),
     ) {
-        if let Some(late) = &answer.late {
+        if let Finality::Late(late) = &answer.finality {
             return self.end_late(late.clone());
         }
         let Some(own) = self.own.take() else { return };
         let touches = std::mem::take(&mut self.touches);
         self.node.with(|inner| {
-            if !answer.is_final {
+            if answer.finality == Finality::Unknown {
                 touches.iter().for_each(|(ino, leases)| inner.memory.drop_under(*ino, *leases));
                 return inner.leave_unknown(own);
             }

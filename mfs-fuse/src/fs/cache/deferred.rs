@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mfs::client::Answered;
+use mfs::client::{Answered, Finality};
 use mfs::types::op::Entry;
 use mfs::types::{Attr, FileId, FileName, InodeNo, Leases};
 use mfs::wire::features;
@@ -112,7 +112,7 @@ impl Deferred {
             attributes.end(now, answer);
         }
         // It may yet be done, and nothing would be asked back for that.
-        if !answer.is_final {
+        if answer.finality != Finality::Final {
             Changing::begin(Arc::clone(&self.node), &[(self.directory, Leases::DIRECTORY)])
                 .end(now, answer);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use mfs::client::Answered;
+use mfs::client::{Answered, Finality};
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Piece};
 use mfs::types::{DataVersion, Errno, OpenId, SetAttr};
@@ -146,13 +146,14 @@ fn sum_up(
     let unsent = || Answered::without(Err(Errno::HostDown));
     answers.resize_with(parts, unsent);
     let results: Vec<_> = answers.iter().map(|answer| answer.result.clone()).collect();
-    let is_final = answers.iter().all(|answer| answer.is_final);
+    let finality =
+        answers.iter().map(|answer| answer.finality.clone()).fold(Finality::Final, Finality::and);
     let answer = match results.iter().find_map(|result| result.as_ref().err()) {
         // What the last says of the file is not all that will become of it.
         Some(errno) if parts > 1 => Answered::without(Err(*errno)),
         _ => answers.pop().unwrap_or_else(unsent),
     };
-    (results, Answered { is_final, ..answer })
+    (results, Answered { finality, ..answer })
 }
 
 #[cfg(test)]
@@ -179,9 +180,9 @@ mod tests {
 
     #[test]
     fn what_was_not_sent_waits_and_what_is_not_known_stays_so() {
-        let unknown = Answered { is_final: false, ..Answered::without(Err(Errno::TimedOut)) };
+        let unknown = Answered::unknown(Errno::TimedOut);
         let (results, answer) = sum_up(vec![written(1), unknown], 3);
         assert_eq!(results[1..], [Err(Errno::TimedOut), Err(Errno::HostDown)]);
-        assert!(!answer.is_final);
+        assert_eq!(answer.finality, Finality::Unknown);
     }
 }
