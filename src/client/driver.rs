@@ -10,7 +10,7 @@ use foldhash::HashMap;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::lane::{Generation, Greeting, OpenLane, Reports, Told};
-use super::late::{Finality, Late, LateTeller};
+use super::late::{CutOff, Finality, Late, LateTeller};
 use super::leases::{Answered, NodeLeases};
 use super::lost::LostOpens;
 use super::quiet::Quiet;
@@ -24,7 +24,7 @@ use crate::net::{Connector, Fate, Pulse};
 use crate::telemetry::metrics;
 use crate::types::op::{Operation, Outcome};
 use crate::types::{Errno, NodeId, RequestId};
-use crate::wire::{ClientMessage, ReturnLease, features};
+use crate::wire::{ClientMessage, ReturnLease, Welcome, features};
 
 /// A connection without anything to do is cut after this.
 const IDLE: Duration = Duration::from_secs(60);
@@ -67,6 +67,7 @@ pub(super) struct Driver {
     callers: HashMap<RequestId, Answering>,
     /// Of the requests in flight that were given up.
     late: HashMap<RequestId, LateTeller>,
+    cut_off: CutOff,
     control: Option<OpenLane>,
     bulk: Option<OpenLane>,
     generation: Generation,
@@ -116,6 +117,7 @@ impl Driver {
             verdict: None,
             callers: HashMap::default(),
             late: HashMap::default(),
+            cut_off: CutOff::default(),
             control: None,
             bulk: None,
             generation: 0,
@@ -219,6 +221,11 @@ impl Driver {
         }
         let now = now();
         match told {
+            Told::Reply(reply) if self.cut_off.awaits(reply.id) => {
+                if reply.result.is_ok() {
+                    self.cut_off.drained();
+                }
+            }
             Told::Reply(reply) => {
                 if let Some(teller) = self.late.remove(&reply.id) {
                     teller.tell();
@@ -237,9 +244,7 @@ impl Driver {
                     tracing::debug!("connected to {} ({})", welcome.name, welcome.software);
                     self.reach.note_connected(now);
                     self.judge(now);
-                    if !welcome.resumed {
-                        self.late.drain().for_each(|(_, teller)| teller.tell());
-                    }
+                    self.settle_late(&welcome);
                     self.leases.begin(&welcome);
                     self.awaited_until = None;
                 }
@@ -266,6 +271,19 @@ impl Driver {
                     Lane::Bulk => self.bulk_after = now + Duration::from_millis(200),
                 }
             }
+        }
+    }
+
+    /// Finds out whether the server is done with what was given up before this control connection.
+    fn settle_late(&mut self, welcome: &Welcome) {
+        if !welcome.resumed {
+            self.late.drain().for_each(|(_, teller)| teller.tell());
+            self.cut_off.tell_all();
+        } else if welcome.features & features::DRAINS != 0
+            && let Some(open) = &self.control
+            && let Some(id) = self.cut_off.begin_drain(|| self.session.draw_id())
+        {
+            open.send(ClientMessage::Drain(id));
         }
     }
 
@@ -360,7 +378,8 @@ impl Driver {
     fn connect(&mut self, lane: Lane) {
         let Some(member) = self.member() else { return };
         self.generation += 1;
-        let features = self.leases.features() | features::REPLIES | features::RELEASES;
+        let features =
+            self.leases.features() | features::REPLIES | features::RELEASES | features::DRAINS;
         let hello = self.greeting.hello(lane, features, self.session.identity());
         let open = OpenLane::begin(
             Arc::clone(&self.connector),
@@ -410,7 +429,12 @@ impl Driver {
         for action in actions {
             self.execute(action);
         }
-        self.late.retain(|id, _| self.session.is_in_flight(*id));
+        for (id, teller) in self.late.extract_if(|id, _| !self.session.is_in_flight(*id)) {
+            // The end of a stream says nothing of what is yet to be sent over another.
+            if !self.session.has(id) {
+                self.cut_off.add(teller);
+            }
+        }
     }
 
     fn execute(&mut self, action: Action) {

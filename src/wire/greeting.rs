@@ -155,6 +155,8 @@ pub mod features {
     pub const ACCESSES: u64 = 1 << 19;
     /// The client opens files with `RETURNS`.
     pub const RETURNS: u64 = 1 << 20;
+    /// The server says when it is done with the earlier streams of a session.
+    pub const DRAINS: u64 = 1 << 21;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS

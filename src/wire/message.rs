@@ -27,6 +27,8 @@ pub enum ClientMessage {
     Cancel(RequestId),
     /// Says that the client lives.
     Renew(RequestId),
+    /// Asks to be told when nothing that came over earlier streams of the session will be executed any more.
+    Drain(RequestId),
     /// Ends the session.
     Goodbye,
 }
@@ -196,6 +198,10 @@ impl From<ClientMessage> for v1::Request {
                 request.request_id = id.get();
                 Body::Renew(v1::Renew {})
             }
+            ClientMessage::Drain(id) => {
+                request.request_id = id.get();
+                Body::Drain(v1::Drain {})
+            }
             ClientMessage::Goodbye => Body::Goodbye(v1::Goodbye {}),
             ClientMessage::Request(Request {
                 id,
@@ -242,6 +248,7 @@ impl TryFrom<v1::Request> for ClientMessage {
                 Self::Cancel(request_id("cancel.request_id", cancel.request_id)?)
             }
             Body::Renew(v1::Renew {}) => Self::Renew(id()?),
+            Body::Drain(v1::Drain {}) => Self::Drain(id()?),
             Body::Goodbye(v1::Goodbye {}) => Self::Goodbye,
             body => {
                 let operation = Operation::try_from(body)?;

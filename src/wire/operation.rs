@@ -234,6 +234,7 @@ impl TryFrom<Body> for Operation {
             | Body::ReturnLease(_)
             | Body::Cancel(_)
             | Body::Renew(_)
+            | Body::Drain(_)
             | Body::Goodbye(_) => {
                 return Err(Malformed::new("request.body", Problem::Contradiction).into());
             }

@@ -50,6 +50,20 @@ fn run_until_asked(
     });
 }
 
+/// Starts mfsd of n2 anew: its thread that reaches this fail point stands still until /run/mfs/go-on is written.
+fn hold_at(cluster: &Cluster, point: &str) {
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("mkfifo /run/mfs/go-on");
+    n2.kill_daemon();
+    n2.start_failing(&format!("{point}=hold"));
+    eventually("n1 finds it again", LONG, || n1.try_run("stat /mfs/n2/data").status.success());
+}
+
+fn await_hold(cluster: &Cluster) {
+    let is_held = || cluster.node(2).run("cat /run/mfs/mfsd.log").contains(": Hold");
+    eventually("it is held", LONG, is_held);
+}
+
 pub(super) fn all_recalls_were_answered(cluster: &Cluster) {
     assert_eq!(cluster.node(2).daemon_figures()["mfs_server_recalls_unanswered_total"], 0);
 }
@@ -97,6 +111,40 @@ fn a_directory_is_remembered_again_after_a_change_of_who_was_killed() {
     cluster.node(1).refused("stat /mfs/n2/data/d/f");
 }
 
+/// The home stands still for so long that the connection is cut.
+#[test]
+fn a_file_is_remembered_again_after_an_outage() {
+    let cluster = Setup::nodes(2).up();
+    let program = "f = os.open('f', os.O_CREAT | os.O_RDWR); os.write(f, bytes(500_000)); os.fsync(f); pause()
+os.write(f, bytes(500_000)); assert said(os.fsync, f); go_on(); signal.alarm(30)
+while said(os.fsync, f): time.sleep(0.1)";
+    while_stopped(&cluster, program);
+    is_remembered(&cluster, "stat -c %s /mfs/n2/data/f", "1000000");
+}
+
+/// The removal is made long after the connection that brought it was cut, and recalls nothing from its own session.
+#[test]
+fn a_directory_is_remembered_again_after_an_outage_but_not_before_its_change_is_made() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("mkdir /data/d && touch /data/d/f");
+    hold_at(&cluster, "apply:Unlink");
+    n1.run_paused(
+        &format!("{BEGIN}os.stat('d/f'); killed(os.unlink, 'd/f'); pause()"),
+        &[],
+        || {
+            await_hold(&cluster);
+        },
+    );
+    n2.stop();
+    n1.refused("stat -f /mfs/n2/data/never-seen");
+    n2.start();
+    eventually("it is back", LONG, || n1.try_run("ls /mfs/n2/data/d").status.success());
+    assert_eq!(n1.run("ls /mfs/n2/data/d").trim(), "f");
+    n2.run("echo >/run/mfs/go-on");
+    is_remembered(&cluster, "ls /mfs/n2/data/d", "");
+}
+
 /// Each truncation waits for a page that is being filled, and they are more than a session has under way.
 #[test]
 fn pages_are_filled_before_the_truncations_that_wait_for_them() {
@@ -116,11 +164,9 @@ together(lambda n: os.open(str(n), os.O_WRONLY | os.O_TRUNC), range(1, 161))";
 /// Runs a program of n1 that has mapped `f`, 16 KiB of `o`, by the home's 19th open. The home holds back one answer until the program's `go_on`.
 fn while_held(setup: Setup, point: &str, program: &str) -> Cluster {
     let cluster = setup.up();
-    let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n2.run("printf %16384s | tr ' ' o >/data/f && mkfifo /run/mfs/go-on");
-    n2.kill_daemon();
-    n2.start_failing(&format!("reply:{point}=hold"));
-    eventually("n1 finds it again", LONG, || n1.try_run("stat /mfs/n2/data").status.success());
+    let n2 = cluster.node(2);
+    n2.run("printf %16384s | tr ' ' o >/data/f");
+    hold_at(&cluster, &format!("reply:{point}"));
     // The laboratory has opened directories to see that the node is back.
     let opens =
         n2.daemon_figures()["mfs_server_requests_received_total"]["Open"].as_u64().unwrap_or(0);
@@ -128,11 +174,10 @@ fn while_held(setup: Setup, point: &str, program: &str) -> Cluster {
         "{BEGIN}for _ in range({opens}, 18): os.close(os.open('f', os.O_WRONLY | os.O_APPEND))
 f = os.open('f', os.O_RDWR); there = mmap.mmap(f, 0); begin = ThreadPoolExecutor().submit\n{program}"
     );
-    let is_held = || n2.run("cat /run/mfs/mfsd.log").contains(": Hold");
     run_until_asked(
         &cluster,
         &program,
-        || eventually("it is held", LONG, is_held),
+        || await_hold(&cluster),
         || drop(n2.run("echo >/run/mfs/go-on")),
     );
     cluster

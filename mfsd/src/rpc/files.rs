@@ -326,8 +326,8 @@ impl<T: Tree> FilesService<T> {
         };
         let remembering = features::REMEMBERING | features::DIRECT | defers;
         let leases = if self.dispatch.tree.is_watchable() { remembering } else { 0 };
-        let releases = features::RELEASES;
-        releases | leases | if self.dispatch.once.intents.is_kept() { features::REPLIES } else { 0 }
+        let always = features::RELEASES | features::DRAINS;
+        always | leases | if self.dispatch.once.intents.is_kept() { features::REPLIES } else { 0 }
     }
 
     /// Lets a client be granted leases, whose session has been welcomed over a control stream: recalls go

@@ -24,6 +24,7 @@
 
 mod coherence;
 mod dispatch;
+mod draining;
 mod effects;
 mod export_tree;
 #[cfg(test)]

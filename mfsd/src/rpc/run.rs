@@ -3,6 +3,8 @@
 //! A request that comes again over a new stream joins the execution that its first coming began, and gets
 //! the same answer; so nothing is executed twice.
 
+use std::sync::Arc;
+
 use mfs::failpoint::{self, Point};
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::{SERVER_REPLIES_FAILED, SERVER_REPLIES_SENT};
@@ -12,6 +14,8 @@ use mfs::wire::{Failure, Refusal, Reply, ServerMessage};
 use mfs_proto::v1;
 use smallvec::SmallVec;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use super::draining::StreamHold;
 
 /// What an operation brought.
 pub(super) type Answer = Result<Outcome, Failure>;
@@ -56,6 +60,8 @@ pub(super) struct Outgoing {
 pub(super) struct Permits {
     pub(super) _count: Option<OwnedSemaphorePermit>,
     pub(super) bytes: Option<OwnedSemaphorePermit>,
+    /// Until it is answered.
+    pub(super) stream: Option<Arc<StreamHold>>,
 }
 
 /// One execution.
@@ -83,7 +89,8 @@ impl Responder {
     /// Sends the answer, and the leases that were granted with it. That the stream is gone is no error: the
     /// client asks again over another one.
     pub(super) fn send(self, answer: Answer, granted: Granted) {
-        let Self { id, operation, verifier, outbox, permits } = self;
+        let Self { id, operation, verifier, outbox, mut permits } = self;
+        drop(permits.stream.take());
         if let Some(operation) = operation {
             SERVER_REPLIES_SENT.add_one(operation);
             if answer.is_err() {

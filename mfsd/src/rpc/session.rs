@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::dispatch::Convoys;
+use super::draining::Undrained;
 use super::lane::Lane;
 use super::limits::Limits;
 use super::lock_waits::LockWaits;
@@ -48,6 +49,7 @@ pub(super) struct Session<T: Tree> {
     pub(super) share: Arc<Share>,
     /// Cancelled when the session is over; its streams end then.
     pub(super) ended: CancellationToken,
+    pub(super) undrained: Undrained,
     pub(super) replies: Mutex<ReplyCache>,
     pub(super) opens: Mutex<OpenTable<T::Open>>,
     /// What its client uses no more, and a request is about to close.
@@ -101,6 +103,7 @@ impl<T: Tree> Session<T> {
             owner,
             share,
             ended: CancellationToken::new(),
+            undrained: Undrained::default(),
             replies: Mutex::new(ReplyCache::new(limits.slots)),
             opens: Mutex::new(OpenTable::new()),
             released: Mutex::default(),

@@ -14,6 +14,7 @@ use mfs::wire::{
 use mfs_proto::v1;
 use tokio::sync::Semaphore;
 
+use super::draining::StreamHold;
 use super::files::FilesService;
 use super::ledger;
 use super::run::{Outbox, Outgoing, Permits, Responder};
@@ -58,7 +59,7 @@ impl<T: Tree> Conversation<T> {
     /// Holds the conversation to its end.
     pub(super) async fn hold(self, mut inbound: Inbound<v1::Request>) {
         match self.open(&mut inbound).await {
-            Ok(attachment) => self.serve(&attachment, &mut inbound).await,
+            Ok((attachment, stream)) => self.serve(&attachment, &stream, &mut inbound).await,
             Err(Some(refusal)) => self.refuse_stream(refusal),
             Err(None) => {}
         }
@@ -68,7 +69,7 @@ impl<T: Tree> Conversation<T> {
     async fn open(
         &self,
         inbound: &mut Inbound<v1::Request>,
-    ) -> Result<Attachment<T>, Option<Refusal>> {
+    ) -> Result<(Attachment<T>, Arc<StreamHold>), Option<Refusal>> {
         let limit = self.service.limits().greeting;
         let first = tokio::select! {
             () = self.service.stop.cancelled() => return Err(Some(stopping())),
@@ -88,6 +89,7 @@ impl<T: Tree> Conversation<T> {
         let (attachment, welcome) = self.service.greet(&self.peer, hello).await.map_err(Some)?;
         let remembers = control && welcome.features & features::LEASES != 0;
         let in_use = welcome.features;
+        let stream = attachment.session.undrained.add();
         self.send(ServerMessage::Welcome(Box::new(welcome)));
         if control {
             let client = ledger::name_of(&attachment.session.owner);
@@ -101,10 +103,15 @@ impl<T: Tree> Conversation<T> {
             session.features.store(in_use, Ordering::Release);
             self.service.remember(session, &self.peer, outbox).await.map_err(Some)?;
         }
-        Ok(attachment)
+        Ok((attachment, stream))
     }
 
-    async fn serve(&self, attachment: &Attachment<T>, inbound: &mut Inbound<v1::Request>) {
+    async fn serve(
+        &self,
+        attachment: &Attachment<T>,
+        stream: &Arc<StreamHold>,
+        inbound: &mut Inbound<v1::Request>,
+    ) {
         let over = async {
             tokio::select! {
                 () = attachment.session.ended.cancelled() => {}
@@ -117,7 +124,8 @@ impl<T: Tree> Conversation<T> {
             let message = async {
                 // First the place for it: nothing is read that could not be kept.
                 let count = Arc::clone(&self.in_flight).acquire_owned().await.ok();
-                (Permits { _count: count, bytes: None }, inbound.message().await)
+                let stream = Some(Arc::clone(stream));
+                (Permits { _count: count, bytes: None, stream }, inbound.message().await)
             };
             let (permits, message) = tokio::select! {
                 () = &mut over => return,
@@ -127,7 +135,7 @@ impl<T: Tree> Conversation<T> {
                 Ok(Some(message)) => {
                     tokio::select! {
                         () = &mut over => return,
-                        next = self.take(&attachment.session, permits, message) => next,
+                        next = self.take(&attachment.session, stream, permits, message) => next,
                     }
                 }
                 // The client has no more to say; what it asked for is still answered.
@@ -147,6 +155,7 @@ impl<T: Tree> Conversation<T> {
     async fn take(
         &self,
         session: &Arc<Session<T>>,
+        stream: &Arc<StreamHold>,
         permits: Permits,
         message: v1::Request,
     ) -> Next {
@@ -159,6 +168,10 @@ impl<T: Tree> Conversation<T> {
             Ok(ClientMessage::Request(request)) => self.begin(session, permits, request).await,
             Ok(ClientMessage::Renew(id)) => {
                 self.responder(id, None, permits).done();
+                Next::Go
+            }
+            Ok(ClientMessage::Drain(id)) => {
+                tokio::spawn(drain(Arc::clone(stream), self.responder(id, None, permits)));
                 Next::Go
             }
             Ok(ClientMessage::Cancel(id)) => {
@@ -204,6 +217,8 @@ impl<T: Tree> Conversation<T> {
             permits.bytes =
                 bytes.acquire_many_owned(u32::try_from(units).unwrap_or(u32::MAX)).await.ok();
         }
+        // A lock may be long in coming, and its client learns of it by asking again.
+        permits.stream.take_if(|_| matches!(request.operation, Operation::SetLock(_)));
         let responder = self.responder(request.id, Some(&request.operation), permits);
         let trust_root = self.service.trusts_root(&self.peer);
         self.service.dispatch.begin(session, trust_root, request, responder);
@@ -244,6 +259,14 @@ impl<T: Tree> Conversation<T> {
         let message = message.into();
         // The peer may be gone; the next read says so.
         let _ = self.outbox.send(Outgoing { message, operation: "", permits: Permits::default() });
+    }
+}
+
+/// Answers when the streams before this one are drained, unless it ends first.
+async fn drain(stream: Arc<StreamHold>, responder: Responder) {
+    tokio::select! {
+        () = stream.earlier_drained() => responder.done(),
+        () = responder.outbox.closed() => {}
     }
 }
 

@@ -320,6 +320,16 @@ impl Session {
         self.requests.get(id).is_some_and(|item| item.sent.is_some())
     }
 
+    /// Whether a request is in flight, or yet to be sent.
+    pub fn has(&self, id: RequestId) -> bool {
+        self.requests.get(id).is_some()
+    }
+
+    /// A number that no request has.
+    pub fn draw_id(&self) -> RequestId {
+        self.ids.draw()
+    }
+
     fn welcome(&self) -> Option<&Arc<Welcome>> {
         match &self.state {
             State::New => None,

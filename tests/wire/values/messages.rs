@@ -159,6 +159,7 @@ pub(crate) fn client_message() -> impl Strategy<Value = ClientMessage> {
         1 => lease.prop_map(ClientMessage::Return),
         1 => request_id().prop_map(ClientMessage::Cancel),
         1 => request_id().prop_map(ClientMessage::Renew),
+        1 => request_id().prop_map(ClientMessage::Drain),
         1 => Just(ClientMessage::Goodbye),
     ]
 }

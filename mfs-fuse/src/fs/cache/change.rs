@@ -260,7 +260,7 @@ impl Changing {
             behind.gave_up(*file, late.clone());
         }
         tokio::spawn(async move {
-            if late.is_answered().await {
+            if late.is_done().await {
                 self.finish(
                     since_boot(),
                     &Answered::without(Ok(())),

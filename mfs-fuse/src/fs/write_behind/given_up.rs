@@ -41,14 +41,22 @@ impl WriteBehind {
         self.given_up.0.write().push((key, late.clone()));
         let behind = Arc::clone(self);
         tokio::spawn(async move {
-            late.clone().is_answered().await;
-            behind.changes(key);
-            behind.given_up.0.write().retain(|(_, other)| *other != late);
-            // The kernel has heard of an error, and keeps the pages of before.
-            if let Some(fs) = behind.fs.get().and_then(Weak::upgrade) {
-                fs.cache.pages.empty(key).await;
+            let is_answered = late.is_answered().await;
+            behind.end_given_up(key, &late).await;
+            // After a cut it may be made later still.
+            if !is_answered && late.is_done().await {
+                behind.end_given_up(key, &late).await;
             }
         });
+    }
+
+    async fn end_given_up(&self, key: Key, late: &Late) {
+        self.changes(key);
+        self.given_up.0.write().retain(|(_, other)| other != late);
+        // The kernel has heard of an error, and keeps the pages of before.
+        if let Some(fs) = self.fs.get().and_then(Weak::upgrade) {
+            fs.cache.pages.empty(key).await;
+        }
     }
 }
 
@@ -73,7 +81,7 @@ impl MountedFs {
         };
         let over = async {
             tokio::select! {
-                _ = join_all(before.into_iter().map(Late::is_answered)) => Ok(()),
+                _ = join_all(before.iter().map(Late::is_answered)) => Ok(()),
                 true = too_long, if !self.terms().hard => Err(Errno::TimedOut),
             }
         };

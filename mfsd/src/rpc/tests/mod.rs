@@ -440,10 +440,9 @@ async fn versions_that_overlap_speak_the_highest_common_one() {
     let Some(ServerMessage::Welcome(welcome)) = client.receive().await else {
         panic!("not welcome")
     };
-    assert_eq!(
-        (welcome.version, welcome.features),
-        (1, features::REMEMBERING | features::UNDEFERRED | features::DIRECT | features::RELEASES)
-    );
+    let leases = features::REMEMBERING | features::UNDEFERRED | features::DIRECT;
+    assert_eq!(welcome.version, 1);
+    assert_eq!(welcome.features, leases | features::RELEASES | features::DRAINS);
 }
 
 #[tokio::test]
@@ -549,6 +548,7 @@ async fn hostile_requests_harm_nobody() {
         ClientMessage::Hello(hello(None)),
         ClientMessage::Goodbye,
         ClientMessage::Cancel(RequestId::FIRST),
+        ClientMessage::Drain(RequestId::FIRST),
         ClientMessage::Request(honest.ask(lookup(FILE))),
         ClientMessage::Request(honest.ask(write(1, b"x"))),
         ClientMessage::Request(honest.ask(lock(1, 1, LockKind::Exclusive, true))),
