@@ -27,7 +27,7 @@ pub enum ClientMessage {
     Cancel(RequestId),
     /// Says that the client lives.
     Renew(RequestId),
-    /// Asks to be told when nothing that came over earlier streams of the session will be executed any more.
+    /// Asks to be told when nothing that came over earlier streams of the session will be executed any more, locks apart.
     Drain(RequestId),
     /// Ends the session.
     Goodbye,
