@@ -8,6 +8,8 @@ pub mod types;
 pub mod clock;
 pub mod eager;
 pub mod ebb;
+pub mod procfs;
+
 pub mod process;
 pub mod sync;
 

@@ -37,7 +37,7 @@ pub fn take_precedence() {
 /// Whether this process has begun its session, by `/proc/self/stat` (proc_pid_stat(5)): getsid(2) gives 0 for a session from
 /// outside this pid namespace, which is no process.
 fn leads_session() -> bool {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let stat = crate::procfs::read("/proc/self/stat").unwrap_or_default();
     // The name of the program may hold anything; after it come the state, the parent and the group. All numbers are those of
     // the pid namespace that /proc shows, which may be another one.
     let session = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(3));

@@ -458,3 +458,14 @@ print(child, os.waitpid(child, 0) == (child, 7 << 8))'";
     let output = job.end();
     assert_eq!(text(&output.stdout), "3 True", "{}", text(&output.stderr));
 }
+
+#[test]
+fn a_program_whose_name_is_in_another_encoding_moves() {
+    let cluster = Setup::nodes(2).up();
+    let line = r"name=$(printf 'caf\351') && cp /bin/sh $name &&
+        exec ./$name -c 'echo >ready; until test -e enough; do sleep 0.05; done; readlink /mfs/here'";
+    cluster.node(1).run("chmod 777 /data");
+    let job = Moving::begin_as(&cluster, "setpriv --reuid 1000 --regid 1000 --clear-groups", line);
+    job.migrate("n1");
+    assert_eq!(text(&job.end().stdout), "n1");
+}

@@ -160,3 +160,19 @@ fn root_of_a_node_that_is_not_trusted_runs_nothing_elsewhere() {
     });
     assert_eq!(n1.run("mfs run -- readlink /mfs/here"), "n1");
 }
+
+/// The kernel keeps fifteen bytes of the name of a process.
+#[test]
+fn a_program_whose_name_is_cut_within_a_character_is_of_its_job() {
+    let cluster = Setup::nodes(2).up();
+    let line = "cd /data && cp /bin/sh вычисление && mfs run -n n2 -- ./вычисление -c 'readlink /mfs/home; :'";
+    assert_eq!(cluster.node(1).run(line), "n1");
+}
+
+#[test]
+fn a_mount_point_in_another_encoding_keeps_no_job_from_a_node() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run(r"at=$(printf '/data/caf\351') && mkdir $at && mount -t tmpfs none $at");
+    assert_eq!(cluster.node(1).run("mfs run -n n2 -- readlink /mfs/here"), "n2");
+    cluster.node(2).run("mfs stats");
+}

@@ -208,3 +208,14 @@ fn scripts_read_their_pipes_to_the_end() {
         offenders,
     );
 }
+
+#[test]
+fn files_of_proc_are_not_taken_for_utf8() {
+    let is_strict = |line: &str| line.contains("read_to_string(") && line.contains("\"/proc/");
+    let mut offenders = Vec::new();
+    for source in sources() {
+        let lines = source.shipped().filter(|(_, line)| is_strict(line));
+        offenders.extend(lines.map(|(number, line)| source.at(number, line)));
+    }
+    nobody("one odd name would make all of the file unreadable; use `procfs::read`:", offenders);
+}

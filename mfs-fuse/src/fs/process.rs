@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
+use mfs::procfs;
 use mfs::types::op::{LockFamily, LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
 
@@ -331,7 +332,7 @@ impl ProcessId {
     /// Whether it is root's in every respect. Another than [`Self::owner`]: root owns the files of all processes
     /// that may not be looked into (proc(5)).
     pub fn is_roots(self) -> bool {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
+        let status = procfs::read(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         let ids = status.lines().find_map(|line| line.strip_prefix("Uid:"));
         ids.is_some_and(|ids| ids.split_whitespace().all(|id| id == "0"))
     }
@@ -479,7 +480,7 @@ fn file_capabilities(effective: u64) -> Capabilities {
 
 /// Parent and start time of a process (proc_pid_stat(5)).
 fn stat_of(pid: u32) -> Option<(u32, u64)> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
     // The second field is the name in parentheses, which may itself hold parentheses and spaces.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     let parent = fields.nth(1)?.parse().ok()?;

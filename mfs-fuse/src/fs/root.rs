@@ -7,6 +7,7 @@
 use std::sync::LazyLock;
 
 use mfs::membership::{Member, View};
+use mfs::procfs;
 use mfs::telemetry::Snapshot;
 use mfs::telemetry::instruments::Keeper;
 use mfs::types::{
@@ -25,7 +26,7 @@ const MAGIC: &str = "magic";
 
 /// A group that no process has: -2, the anonymous one of NFS. None in a user namespace that lacks some numbers (user_namespaces(7)).
 static EMPTY_GROUP: LazyLock<Option<u32>> = LazyLock::new(|| {
-    let map = std::fs::read_to_string("/proc/self/gid_map").ok()?;
+    let map = procfs::read("/proc/self/gid_map").ok()?;
     map.split_whitespace().eq(["0", "0", "4294967295"]).then_some(u32::MAX - 1)
 });
 

@@ -47,6 +47,6 @@ fn abort_connection(device: &File, connection: u32) -> io::Result<()> {
 
 /// A field of proc_pid_status(5).
 fn status(process: &str, field: &str) -> Option<String> {
-    let all = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let all = mfs::procfs::read(format!("/proc/{process}/status")).ok()?;
     all.lines().find_map(|line| line.strip_prefix(field)).map(|value| value.trim().to_owned())
 }

@@ -1,9 +1,8 @@
 //! `Bounds`: what a program of an ordinary user may be given at most of what setpriority(2) and setrlimit(2) keep from
 //! users. The first process gives it while it is still root, so the kernel refuses nothing there.
 
-use std::fs;
-
 use mfs::jobs::{Limit, Program};
+use mfs::procfs;
 use mfs::types::Caller;
 
 use super::sys;
@@ -46,7 +45,7 @@ impl Bounds {
             let nice = rustix::process::getpriority_process(Some(pid)).ok()?;
             let limits = sys::limits(Some(pid));
             // Looked at last: whoever is the user's now was not another's before.
-            let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+            let status = procfs::read(format!("/proc/{pid}/status")).ok()?;
             let is_whole = limits.len() == RESOURCES as usize;
             (is_whole && asker::is_of(&status, caller.uid)).then_some(Self { nice, limits })
         });

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use mfs::jobs::first_error;
 use mfs::jobs::migration::Memory;
+use mfs::procfs;
 use mfs::types::{Caller, NodeName};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Command;
@@ -203,7 +204,7 @@ impl Criu {
             processes::copy_program(first, images).context("its first process has no program")?;
             return timers::mend(images).context("its timers cannot be mended");
         }
-        let log = fs::read_to_string(images.join(DUMP_LOG)).unwrap_or_default();
+        let log = procfs::read(images.join(DUMP_LOG)).unwrap_or_default();
         let last: Vec<_> = log.lines().rev().take(20).collect();
         tracing::debug!("CRIU has said, backwards: {}", last.join("; "));
         bail!("{}", first_error(&log))

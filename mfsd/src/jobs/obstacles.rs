@@ -84,7 +84,7 @@ pub(super) async fn look_closely(first: u32) -> Result<Movable, Obstacle> {
 pub(super) fn look(first: u32) -> Result<Movable, Obstacle> {
     let mut sockets = HashSet::new();
     for process in processes::of(first) {
-        let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+        let status = mfs::procfs::read(format!("/proc/{process}/status")).unwrap_or_default();
         let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:"));
         if tracer.is_some_and(|tracer| tracer.trim() != "0") {
             return Err(Obstacle::Traced);
@@ -105,7 +105,7 @@ pub(super) fn look(first: u32) -> Result<Movable, Obstacle> {
     }
     let mut own = Vec::new();
     for table in TABLES {
-        let text = fs::read_to_string(format!("/proc/{first}/net/{table}")).unwrap_or_default();
+        let text = mfs::procfs::read(format!("/proc/{first}/net/{table}")).unwrap_or_default();
         let found = text.lines().filter_map(Socket::of);
         own.extend(found.filter(|socket| sockets.contains(&socket.number)));
     }

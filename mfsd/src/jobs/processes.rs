@@ -19,7 +19,7 @@ pub(super) fn of(first: u32) -> Vec<u32> {
         next += 1;
         let threads = fs::read_dir(format!("/proc/{process}/task"));
         for thread in threads.into_iter().flatten().flatten() {
-            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            let children = mfs::procfs::read(thread.path().join("children")).unwrap_or_default();
             found.extend(children.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));
         }
     }
@@ -59,9 +59,9 @@ pub(super) fn used(first: u32) -> Used {
     let tick = 1_000_000 / rustix::param::clock_ticks_per_second().max(1);
     let mut used = Used::default();
     for process in of(first) {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
+        let stat = mfs::procfs::read(format!("/proc/{process}/stat")).unwrap_or_default();
         used.cpu_us += ticks(&stat).unwrap_or(0).saturating_mul(tick);
-        let statm = fs::read_to_string(format!("/proc/{process}/statm")).unwrap_or_default();
+        let statm = mfs::procfs::read(format!("/proc/{process}/statm")).unwrap_or_default();
         let resident = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
         used.memory += resident.unwrap_or(0).saturating_mul(page);
     }
@@ -73,7 +73,7 @@ pub(super) fn used(first: u32) -> Used {
 pub(super) fn memory_to_image(first: u32) -> u64 {
     let (mut own, mut shared) = (0_u64, 0);
     for process in of(first) {
-        let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+        let status = mfs::procfs::read(format!("/proc/{process}/status")).unwrap_or_default();
         own = own.saturating_add(size(&status, "RssAnon:") + size(&status, "VmSwap:"));
         shared = size(&status, "RssShmem:").max(shared);
     }
@@ -98,7 +98,7 @@ pub(super) fn lineage(process: u32) -> impl Iterator<Item = u32> {
     /// A loop through a number that was used again must end.
     const MOST: usize = 1_024;
     let parent = |process: &u32| {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+        let stat = mfs::procfs::read(format!("/proc/{process}/stat")).ok()?;
         let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?;
         if parent == 0 { None } else { Some(parent) }
     };
@@ -113,7 +113,7 @@ pub(super) fn namespace(process: u32) -> Option<u64> {
 
 /// The number that a process has in its own namespace.
 pub(super) fn inner_number(process: u32) -> Option<u32> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let status = mfs::procfs::read(format!("/proc/{process}/status")).ok()?;
     let numbers = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
     numbers.split_whitespace().last()?.parse().ok()
 }
@@ -122,7 +122,7 @@ pub(super) fn inner_number(process: u32) -> Option<u32> {
 pub(super) fn stopped(first: u32) -> Vec<u32> {
     let mut all = of(first);
     all.retain(|process| {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
+        let stat = mfs::procfs::read(format!("/proc/{process}/stat")).unwrap_or_default();
         state(&stat) == Some('T')
     });
     all

@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use anyhow::{Context, anyhow};
 use mfs::jobs::Setup;
+use mfs::procfs;
 
 use super::host::Hosted;
 use crate::node::Node;
@@ -59,7 +60,7 @@ pub(super) async fn check_cluster() -> anyhow::Result<()> {
 }
 
 fn find_cluster() -> anyhow::Result<PathBuf> {
-    let mounts = fs::read_to_string("/proc/self/mounts")?;
+    let mounts = procfs::read("/proc/self/mounts")?;
     mounted(&mounts).ok_or_else(|| {
         anyhow!("the cluster is not mounted on this node, so there is no tree to show: mount /mfs")
     })

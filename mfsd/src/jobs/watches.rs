@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mfs::export::{KernelHandle, open_by_handle};
+use mfs::procfs;
 use rustix::fs::{
     AtFlags, Dir, Mode, OFlags, ResolveFlags, StatxFlags, makedev, open, openat, openat2, statx,
 };
@@ -117,7 +118,7 @@ pub(super) fn look(first: u32) -> Result<(), Obstacle> {
 /// # Errors
 /// `Unread`, or a sentence: the job is to run on.
 pub(super) fn check(images: &Path) -> anyhow::Result<()> {
-    if fs::read_to_string(images.join(criu::DUMP_LOG)).unwrap_or_default().contains(DROPPED) {
+    if procfs::read(images.join(criu::DUMP_LOG)).unwrap_or_default().contains(DROPPED) {
         return Err(Unread.into());
     }
     let image = match fs::read(images.join(image::FILES)) {
@@ -167,7 +168,7 @@ fn of(first: u32) -> BTreeSet<Watch> {
     for process in processes::of(first) {
         for (number, target) in open_files(process) {
             if target.as_os_str() == "anon_inode:inotify" {
-                let text = fs::read_to_string(format!("/proc/{process}/fdinfo/{number}"));
+                let text = procfs::read(format!("/proc/{process}/fdinfo/{number}"));
                 found.extend(text.unwrap_or_default().lines().filter_map(Watch::of));
             }
         }
@@ -247,7 +248,7 @@ impl Mount {
 
 impl Tree {
     fn of(first: u32) -> io::Result<Self> {
-        let mounts = fs::read_to_string(format!("/proc/{first}/mountinfo"))?;
+        let mounts = procfs::read(format!("/proc/{first}/mountinfo"))?;
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = open(format!("/proc/{first}/root"), flags, Mode::empty())?;
         Ok(Self { root, mounts: mounts.lines().filter_map(Mount::of).collect() })

@@ -24,8 +24,8 @@ enum Hierarchy {
 
 /// The quota of this process, if it has one.
 pub(super) fn quota() -> Option<Quota> {
-    let mounts = fs::read_to_string("/proc/self/mounts").ok()?;
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let mounts = mfs::procfs::read("/proc/self/mounts").ok()?;
+    let groups = mfs::procfs::read("/proc/self/cgroup").ok()?;
     let read = |path: &Path| fs::read_to_string(path).ok();
     hierarchies(&mounts, &groups)
         .iter()
@@ -35,8 +35,8 @@ pub(super) fn quota() -> Option<Quota> {
 
 /// The directory of the group of this process in the hierarchy of version 2, if there is one.
 pub(crate) fn own_group() -> Option<PathBuf> {
-    let mounts = fs::read_to_string("/proc/self/mounts").ok()?;
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let mounts = mfs::procfs::read("/proc/self/mounts").ok()?;
+    let groups = mfs::procfs::read("/proc/self/cgroup").ok()?;
     hierarchies(&mounts, &groups).into_iter().find_map(|hierarchy| match hierarchy {
         Hierarchy::Separate(..) => None,
         // Inside a container the path of the group may be nowhere: then the top of the mount is it.

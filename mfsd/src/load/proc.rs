@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 
 use mfs::load::{Mebibytes, Pressure};
+use mfs::procfs;
 
 /// A process, as its `/proc/PID/stat` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,11 +50,11 @@ pub(super) fn processes() -> Vec<Process> {
 
 fn one(pid: u32) -> Option<Process> {
     // One that has ended since is none.
-    let mut process = stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
+    let mut process = stat(&procfs::read(format!("/proc/{pid}/stat")).ok()?)?;
     if process.threads > 1 {
         // The state of a process is that of its first thread only.
         let tasks = fs::read_dir(format!("/proc/{pid}/task")).ok()?;
-        let state = |task: fs::DirEntry| fs::read_to_string(task.path().join("stat")).ok();
+        let state = |task: fs::DirEntry| procfs::read(task.path().join("stat")).ok();
         let running = tasks.flatten().filter_map(state).filter_map(|text| stat(&text));
         process.running = running.map(|task| task.running).sum();
     }

@@ -1,7 +1,6 @@
 //! Who asks over the local socket, as a caller of the file service.
 
-use std::fs;
-
+use mfs::procfs;
 use mfs::types::Caller;
 use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
@@ -19,7 +18,7 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {
     let caller = match credentials.uid() {
         0 => Caller::root(),
         uid => {
-            let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+            let status = procfs::read(format!("/proc/{pid}/status")).unwrap_or_default();
             Caller::user(uid, credentials.gid(), &groups(&status, uid).unwrap_or_default())
         }
     };

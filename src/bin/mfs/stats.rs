@@ -3,12 +3,12 @@
 //! A daemon is asked over its socket. A mount answers itself: its root has an attribute that reads as its
 //! figures, so that no third party need know which mounts exist.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
 use mfs::net::local::{LocalClient, NodeStats};
+use mfs::procfs;
 use mfs::telemetry::{Snapshot, Value};
 use serde::Serialize;
 
@@ -108,7 +108,7 @@ fn mounts() -> anyhow::Result<Vec<Mount>> {
 
 /// Where mfs is mounted, as this process sees it.
 pub(crate) fn mountpoints_of_this_machine() -> anyhow::Result<Vec<PathBuf>> {
-    let table = fs::read_to_string("/proc/self/mountinfo").context("cannot list the mounts")?;
+    let table = procfs::read("/proc/self/mountinfo").context("cannot list the mounts")?;
     Ok(mountpoints(&table))
 }
 

@@ -23,6 +23,7 @@ use crate::clock::since_boot;
 use crate::export::mountinfo::{self, MountLine};
 use crate::export::mounts::FsKey;
 use crate::export::numbers::{Identity, Numbers};
+use crate::procfs;
 use crate::sync::Mutex;
 use crate::types::{FileId, InodeNo};
 
@@ -406,7 +407,7 @@ fn touched(event: Event, own: bool) -> impl Iterator<Item = (Fid, (bool, bool))>
 }
 
 fn most_files() -> usize {
-    let limit = std::fs::read_to_string("/proc/sys/fs/fanotify/max_user_marks");
+    let limit = procfs::read("/proc/sys/fs/fanotify/max_user_marks");
     let limit = limit.ok().and_then(|text| text.trim().parse::<usize>().ok());
     limit.map_or(MOST_FILES, |limit| MOST_FILES.min(limit / 2))
 }

@@ -44,6 +44,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::{self, since_boot};
+use mfs::procfs;
 use mfs::sync::{Mutex, RwLock};
 use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
 use mfs::types::{InodeNo, Leases, NodeId};
@@ -190,7 +191,7 @@ impl Cache {
         }
         let taken = self.nodes.read().values().map(|node| node.content_bytes.load(Relaxed)).sum();
         // Without it there is the least room.
-        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let meminfo = procfs::read("/proc/meminfo").unwrap_or_default();
         let room = room::room(&meminfo, taken);
         *self.room.lock() = (room, now + ROOM_LOOK);
         self.nodes.read().values().for_each(|node| node.room.store(room / 2, Relaxed));

@@ -15,6 +15,9 @@ mod inside;
 mod keeper;
 mod opened;
 mod pager;
+#[path = "../../../../src/procfs.rs"]
+#[expect(unreachable_pub, reason = "a file of the library, which this small program does not link")]
+mod procfs;
 mod program;
 mod reaper;
 mod refusal;

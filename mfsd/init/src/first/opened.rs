@@ -12,6 +12,7 @@ use std::path::Path;
 use rustix::fs::{Mode, OFlags, open};
 
 use crate::call::JobUser;
+use crate::procfs;
 use crate::refusal::{OrRefuse, Refusal};
 use crate::restore::LOG;
 use crate::sockets;
@@ -40,7 +41,7 @@ pub(super) fn check(keeper: u32, user: &JobUser) -> Result<(), Refusal> {
     // CRIU and whoever brings memory are its children, too.
     found.retain(|child| namespace(*child) != own);
     let first = *found.first().ok_or_else(|| Refusal::new("the job has no first process"))?;
-    let mounts = fs::read_to_string(format!("/proc/{first}/mountinfo"));
+    let mounts = procfs::read(format!("/proc/{first}/mountinfo"));
     let mounts: Option<Vec<_>> = mounts.or_refuse("be looked at")?.lines().map(mount).collect();
     let mounts = mounts.ok_or_else(|| Refusal::new("the mounts of the job cannot be read"))?;
     let mut next = 0;
@@ -55,7 +56,7 @@ pub(super) fn check(keeper: u32, user: &JobUser) -> Result<(), Refusal> {
 fn of_process(process: u32, mounts: &[Mount], user: &JobUser) -> Result<(), Refusal> {
     let refused =
         |path: &str| Refusal::new(format!("its images would open {path}, which its user cannot"));
-    let maps = there(fs::read_to_string(format!("/proc/{process}/maps")))?;
+    let maps = there(procfs::read(format!("/proc/{process}/maps")))?;
     let maps = maps.unwrap_or_default();
     for line in maps.lines() {
         let path = line.splitn(6, ' ').last().unwrap_or_default().trim_start();
@@ -70,7 +71,7 @@ fn of_process(process: u32, mounts: &[Mount], user: &JobUser) -> Result<(), Refu
         let path = format!("/proc/{process}/{place}");
         let place = open(&path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let Some(place) = there(place.map_err(Into::into))? else { return Ok(()) };
-        let about = fs::read_to_string(format!("/proc/self/fdinfo/{}", place.as_raw_fd()));
+        let about = procfs::read(format!("/proc/self/fdinfo/{}", place.as_raw_fd()));
         let about = about.or_refuse("be looked at")?;
         if !mounts.iter().any(|mount| Some(mount.id.as_str()) == value(&about, "mnt_id:")) {
             return Err(refused(&path));
@@ -87,7 +88,7 @@ fn of_process(process: u32, mounts: &[Mount], user: &JobUser) -> Result<(), Refu
         }
         let number = entry.file_name();
         let about = Path::new("/proc").join(process.to_string()).join("fdinfo").join(number);
-        let Some(about) = there(fs::read_to_string(about))? else { continue };
+        let Some(about) = there(procfs::read(about))? else { continue };
         let mount = mounts.iter().find(|mount| Some(mount.id.as_str()) == value(&about, "mnt_id:"));
         let flags = value(&about, "flags:").and_then(|flags| u32::from_str_radix(flags, 8).ok());
         let Some(flags) = flags else { return Err(refused(&path)) };
@@ -157,7 +158,7 @@ fn may_be_open(path: &str, flags: u32, ways: u32) -> bool {
 
 fn children(process: u32) -> Vec<u32> {
     let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    let children = threads.map(|thread| fs::read_to_string(thread.path().join("children")));
+    let children = threads.map(|thread| procfs::read(thread.path().join("children")));
     let children: Vec<_> = children.map(Result::unwrap_or_default).collect();
     children
         .iter()

@@ -14,6 +14,7 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use crate::holder::{self, Holder};
+use crate::procfs;
 use crate::refusal::{OrRefuse, Refusal};
 use crate::sys;
 
@@ -132,7 +133,7 @@ impl Drop for Pager {
 
 /// Why it could not, as far as it says.
 pub(super) fn why(images: &Path) -> Refusal {
-    let log = fs::read_to_string(images.join(LOG)).unwrap_or_default();
+    let log = procfs::read(images.join(LOG)).unwrap_or_default();
     Refusal::new(format!("its memory does not follow: {}", mfs_init::first_error(&log)))
 }
 

@@ -20,6 +20,7 @@ use rustix::thread::UnshareFlags;
 use crate::call::JobUser;
 use crate::keeper::Ends;
 use crate::pager::{self, Pager};
+use crate::procfs;
 use crate::refusal::{OrRefuse, Refusal};
 use crate::view::{self, Prepared};
 use crate::{gate, opened, sys};
@@ -209,7 +210,7 @@ fn attend(
 /// Ends the first process, if CRIU has died and left it: it is a child of this process, as the pager is.
 fn end_what_is_left(pager: Option<&Pager>) {
     let own = rustix::process::getpid().as_raw_pid();
-    let children = fs::read_to_string(format!("/proc/{own}/task/{own}/children"));
+    let children = procfs::read(format!("/proc/{own}/task/{own}/children"));
     let pager = pager.map(Pager::number);
     for child in children.unwrap_or_default().split_whitespace() {
         let child = child.parse().ok().and_then(Pid::from_raw);
@@ -222,6 +223,6 @@ fn end_what_is_left(pager: Option<&Pager>) {
 
 /// The last error that CRIU has noted.
 fn why(images: &Path) -> Refusal {
-    let log = fs::read_to_string(images.join(LOG)).unwrap_or_default();
+    let log = procfs::read(images.join(LOG)).unwrap_or_default();
     Refusal::new(format!("the job cannot be restored: {}", mfs_init::first_error(&log)))
 }

@@ -3,7 +3,6 @@
 //! the job runs: its programs could not connect to them otherwise. Those in the cluster are the user's from the beginning.
 
 use std::ffi::OsStr;
-use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +11,7 @@ use rustix::fs::{
 };
 
 use crate::call::JobUser;
+use crate::procfs;
 use crate::refusal::{OrRefuse, Refusal};
 
 /// Where a job can have memory of its own.
@@ -22,7 +22,7 @@ const TMPFS: i64 = 0x0102_1994;
 
 /// Gives them to the user. `first` is a process of the job.
 pub(super) fn give(first: u32, user: &JobUser) -> Result<(), Refusal> {
-    let mounts = fs::read_to_string(format!("/proc/{first}/mountinfo"));
+    let mounts = procfs::read(format!("/proc/{first}/mountinfo"));
     let mounts = mounts.or_refuse("be looked at")?;
     let places = mounts.lines().filter(|mount| mount.contains(" - tmpfs "));
     let places = places.filter_map(|mount| mount.split(' ').nth(4));

@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use mfs::procfs;
 use mfs::types::Caller;
 
 use super::super::image::{FILES, HEAD, Value, entries, fields, put_bytes, put_entry, put_number};
@@ -74,7 +75,7 @@ pub(super) fn check(images: &Path, names: &[String], user: &Caller) -> anyhow::R
         image.write_all_at(&plain, 0)?;
     }
     // Sockets with a name of the network's and not of a file; zero bytes are shown as `@` (proc(5), `net/unix`).
-    let taken = fs::read_to_string("/proc/self/net/unix")?;
+    let taken = procfs::read("/proc/self/net/unix")?;
     let is_taken = |name: &str| taken.lines().any(|line| line.split(' ').next_back() == Some(name));
     let files = fs::read(images.join(FILES))?;
     for entry in entries(&files) {

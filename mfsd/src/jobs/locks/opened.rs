@@ -36,15 +36,14 @@ pub(super) fn of(processes: &[u32]) -> Vec<Opened> {
 }
 
 fn of_one(process: u32) -> Vec<Opened> {
-    let mounts = fs::read_to_string(format!("/proc/{process}/mountinfo")).unwrap_or_default();
+    let mounts = mfs::procfs::read(format!("/proc/{process}/mountinfo")).unwrap_or_default();
     let mounts: HashMap<u64, Shown> = mounts.lines().filter_map(shown).collect();
     let Ok(descriptors) = fs::read_dir(format!("/proc/{process}/fdinfo")) else {
         return Vec::new();
     };
     let opened = descriptors.flatten().filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
-        let Descriptor { mount, ino, access } =
-            descriptor(&fs::read_to_string(entry.path()).ok()?)?;
+        let Descriptor { mount, ino, access } = descriptor(&mfs::procfs::read(entry.path()).ok()?)?;
         let shown = mounts.get(&mount)?;
         let path = fs::read_link(format!("/proc/{process}/fd/{name}")).ok()?;
         let path = path.to_string_lossy().into_owned();

@@ -69,7 +69,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut mfsd = connect(&args.daemon).await?;
     let request = v1::ListJobsRequest { all: args.all };
     let reply = mfsd.list_jobs(request).await.map_err(refused)?.into_inner();
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let users = std::fs::read("/etc/passwd").unwrap_or_default();
+    let users = String::from_utf8_lossy(&users);
     let jobs: Vec<_> = reply.jobs.into_iter().map(|job| Job::of(job, &users)).collect();
     if args.json {
         return print_json(&serde_json::json!({ "jobs": jobs, "unanswered": reply.unanswered }));

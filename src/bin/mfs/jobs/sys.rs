@@ -2,13 +2,14 @@
 #![allow(unsafe_code)]
 
 use mfs::jobs::Modes;
+use mfs::procfs;
 
 /// The signals that this command was started with ignored: bit n-1 for signal n.
 ///
 /// # Preconditions
 /// Nothing has been changed about signals, but that Rust ignores SIGPIPE.
 pub(super) fn ignored() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = procfs::read("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let set = line.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
     set.unwrap_or(0) & !bit(libc::SIGPIPE)

@@ -88,7 +88,7 @@ impl Process {
 
     /// Its stamp; `None` when it has just ended.
     pub(super) fn stamp(&self) -> Option<Stamp> {
-        let text = fs::read_to_string(format!("/proc/{}/stat", self.id())).ok()?;
+        let text = mfs::procfs::read(format!("/proc/{}/stat", self.id())).ok()?;
         // The name in parentheses may hold blanks and parentheses; after the last one come plain fields,
         // of which the start is the 20th.
         let started = text.rsplit_once(')')?.1.split_ascii_whitespace().nth(19)?.parse().ok()?;
@@ -97,7 +97,7 @@ impl Process {
 
     /// Whether it is stopped by a signal.
     pub(super) fn is_stopped(&self) -> bool {
-        fs::read_to_string(format!("/proc/{}/stat", self.id()))
+        mfs::procfs::read(format!("/proc/{}/stat", self.id()))
             .ok()
             .and_then(|text| {
                 text.rsplit_once(')').map(|(_, rest)| rest.trim_start().starts_with('T'))
@@ -130,7 +130,7 @@ impl AsFd for Process {
 
 /// Whether a process has one of these names, as the kernel keeps them (15 bytes).
 fn is_named(pid: i32, names: &[&str]) -> bool {
-    let name = fs::read_to_string(format!("/proc/{pid}/comm"));
+    let name = mfs::procfs::read(format!("/proc/{pid}/comm"));
     name.is_ok_and(|name| names.contains(&name.trim_end_matches('\n')))
 }
 
