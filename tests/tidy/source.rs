@@ -60,9 +60,11 @@ pub(super) fn nobody(rule: &str, offenders: Vec<String>) {
 
 impl From<(String, String)> for Source {
     fn from((path, text): (String, String)) -> Self {
-        let tests = |line: &str| line.starts_with("#[cfg(test)]");
+        // Not `mod tests;`, which stands at the head of its file.
+        let tests =
+            |(line, next): (&str, &str)| line.starts_with("#[cfg(test)]") && !next.ends_with(';');
         let total = text.lines().count();
-        let code_lines = text.lines().position(tests).unwrap_or(total);
+        let code_lines = text.lines().zip(text.lines().skip(1)).position(tests).unwrap_or(total);
         Self { path, text, code_lines }
     }
 }
@@ -123,4 +125,10 @@ fn tests_and_comments_are_not_shipped() {
     let lines: Vec<_> = source.shipped().collect();
     assert_eq!(lines, [(2, "let a = \"http://b\"; ")]);
     assert_eq!(source.code_lines(), 2);
+}
+
+#[test]
+fn what_follows_the_declaration_of_a_file_of_tests_is_shipped() {
+    let text = "#[cfg(test)]\nmod tests;\nfn shipped() {}\n";
+    assert_eq!(Source::from(("src/a/mod.rs".to_owned(), text.to_owned())).code_lines(), 3);
 }
