@@ -75,6 +75,11 @@ impl Pool {
         answered.await.unwrap_or(Err(Errno::Io))
     }
 
+    /// As [`Self::submit`], as the last thing that a job of this pool does. Nobody is woken: its thread is about to be free.
+    pub fn requeue(&self, job: impl FnOnce() + Send + 'static) {
+        self.0.0.queue.lock().jobs.push_back(Box::new(job));
+    }
+
     /// Runs `job` on a thread of the pool some time.
     pub fn submit(&self, job: impl FnOnce() + Send + 'static) {
         let shared = &self.0.0;

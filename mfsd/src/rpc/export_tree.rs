@@ -342,6 +342,10 @@ impl Tree for ExportTree {
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
         self.pool.submit(job);
     }
+
+    fn requeue(&self, job: Box<dyn FnOnce() + Send>) {
+        self.pool.requeue(job);
+    }
 }
 
 // === impl Seen ===

@@ -12,6 +12,15 @@ use mfs::sync::Mutex;
 /// A piece of work.
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
+/// The threads that all lanes share.
+pub(super) trait Threads: Send + Sync + 'static {
+    /// Runs a job after those that wait already.
+    fn spawn(&self, job: Job);
+
+    /// The same as the last thing that a job does.
+    fn requeue(&self, job: Job);
+}
+
 /// The jobs of one peer, at most so many of them on threads at a time.
 #[derive(Clone)]
 pub(super) struct Lane(Arc<Mutex<Inner>>);
@@ -29,34 +38,31 @@ impl Lane {
         Self(Arc::new(Mutex::new(Inner { free: width.max(1), waiting: VecDeque::new() })))
     }
 
-    /// Runs `job` by `spawn`, now or when one of those before it is done. Does not wait.
-    pub(super) fn submit(&self, job: Job, spawn: impl FnOnce(Job)) {
+    /// Runs `job` on one of `threads`, now or when one of those before it is done. Does not wait.
+    pub(super) fn submit(&self, job: Job, threads: &Arc<impl Threads>) {
         let mut inner = self.0.lock();
         if inner.free == 0 {
             return inner.waiting.push_back(job);
         }
         inner.free -= 1;
         drop(inner);
-        let lane = self.clone();
-        spawn(Box::new(move || lane.work(job)));
+        threads.spawn(self.turn(job, threads));
     }
 
-    /// Runs a job, and then those that wait.
-    fn work(&self, mut job: Job) {
-        loop {
+    /// Runs a job, and hands its place to the next. That one queues behind those of other peers: a few lanes are wider than the
+    /// pool, and would keep its threads for as long as they have work.
+    fn turn(&self, job: Job, threads: &Arc<impl Threads>) -> Job {
+        let (lane, threads) = (self.clone(), Arc::clone(threads));
+        Box::new(move || {
             // A panic must not take the place in the lane with it.
             if catch_unwind(AssertUnwindSafe(job)).is_err() {
                 tracing::error!("a request failed inside mfsd, which is a bug; it is not answered");
             }
-            let mut inner = self.0.lock();
-            match inner.waiting.pop_front() {
-                Some(next) => job = next,
-                None => {
-                    inner.free += 1;
-                    return;
-                }
-            }
-        }
+            let mut inner = lane.0.lock();
+            let Some(next) = inner.waiting.pop_front() else { return inner.free += 1 };
+            drop(inner);
+            threads.requeue(lane.turn(next, &threads));
+        })
     }
 }
 
@@ -74,27 +80,35 @@ impl std::fmt::Debug for Lane {
 mod tests {
     use std::sync::mpsc;
 
+    use mfs::export::Pool;
+
     use super::*;
 
+    impl Threads for Pool {
+        fn spawn(&self, job: Job) {
+            self.submit(job);
+        }
+
+        fn requeue(&self, job: Job) {
+            Self::requeue(self, job);
+        }
+    }
+
     #[test]
-    fn no_more_run_at_a_time_than_the_lane_is_wide() {
-        let lane = Lane::new(2);
-        let (done, all_done) = mpsc::channel();
-        let spawned = Arc::new(Mutex::new(Vec::new()));
-        for number in 0..5 {
-            let done = done.clone();
-            let spawned = Arc::clone(&spawned);
-            let job: Job = Box::new(move || done.send(number).unwrap());
-            lane.submit(job, |job| spawned.lock().push(job));
+    fn a_peer_waits_for_no_more_jobs_of_another_than_its_lane_is_wide() {
+        let (pool, busy, other) = (Arc::new(Pool::new(1)), Lane::new(2), Lane::new(2));
+        // Twice: all places are free again.
+        for _ in 0..2 {
+            let ((open, gate), (done, order)) = (mpsc::channel::<()>(), mpsc::channel());
+            let (reached, at_gate) = mpsc::channel();
+            pool.submit(move || _ = (reached.send(()), gate.recv()));
+            at_gate.recv().unwrap();
+            for name in "abcdeX".chars() {
+                let (lane, done) = (if name == 'X' { &other } else { &busy }, done.clone());
+                lane.submit(Box::new(move || done.send(name).unwrap()), &pool);
+            }
+            drop((open, done));
+            assert_eq!(order.iter().collect::<String>(), "abXcde");
         }
-        let begun = std::mem::take(&mut *spawned.lock());
-        assert_eq!(begun.len(), 2);
-        // The first thread does what waits, too; the second finds nothing left.
-        for job in begun {
-            job();
-        }
-        assert_eq!(all_done.try_iter().collect::<Vec<_>>(), [0, 2, 3, 4, 1]);
-        lane.submit(Box::new(|| {}), |job| spawned.lock().push(job));
-        assert_eq!(spawned.lock().len(), 1, "there is room again");
     }
 }

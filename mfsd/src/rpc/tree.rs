@@ -291,6 +291,11 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
 
     /// Runs `job` on a thread that may block. Does not wait.
     fn spawn(&self, job: Box<dyn FnOnce() + Send>);
+
+    /// The same as the last thing that such a job does, whose thread may take it after those that wait.
+    fn requeue(&self, job: Box<dyn FnOnce() + Send>) {
+        self.spawn(job);
+    }
 }
 
 /// A session's open files, as the execution of an operation sees them.

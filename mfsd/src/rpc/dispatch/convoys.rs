@@ -122,7 +122,7 @@ impl<T: Tree> Job<T> {
         session
             .convoys
             .join(Box::new(move || Some(Box::new(in_one_go(|| self.run())?))), move |work| {
-                lane.submit(work, |work| dispatch.tree.spawn(work))
+                lane.submit(work, &dispatch)
             });
         None
     }

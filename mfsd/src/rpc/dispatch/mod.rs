@@ -246,6 +246,16 @@ impl<T: Tree> Dispatch<T> {
     }
 }
 
+impl<T: Tree> lane::Threads for Dispatch<T> {
+    fn spawn(&self, job: lane::Job) {
+        self.tree.spawn(job);
+    }
+
+    fn requeue(&self, job: lane::Job) {
+        self.tree.requeue(job);
+    }
+}
+
 // === impl Job ===
 
 impl<T: Tree> Job<T> {
@@ -327,7 +337,7 @@ impl<T: Tree> Job<T> {
                 Box::new(move || batch.work(|job| in_one_go(|| job.run())))
             }
         };
-        session.share.lane.submit(run, |job| dispatch.tree.spawn(job));
+        session.share.lane.submit(run, &dispatch);
     }
 
     /// The same after it has waited.
