@@ -21,6 +21,7 @@ use mfs::wire::{
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use super::calls::Calls;
 use super::coherence::Coherence;
 use super::dispatch::{Dispatch, NamesOf};
 use super::instance::Instance;
@@ -83,6 +84,9 @@ pub(crate) struct FilesService<T: Tree> {
     settings: FilesSettings,
     trust_root: TrustRoot,
     ledger: Arc<Ledger>,
+    /// When which of its clients is to be taken out. A leaf in the lock order.
+    vanished: Mutex<Vec<(Duration, u64)>>,
+    pub(super) calls: Calls,
     pub(super) sessions: Arc<SessionTable<T>>,
     pub(super) dispatch: Arc<Dispatch<T>>,
     pub(super) stop: CancellationToken,
@@ -119,6 +123,8 @@ impl<T: Tree> FilesService<T> {
             settings,
             trust_root,
             ledger: Arc::new(ledger),
+            vanished: Mutex::default(),
+            calls: Calls::default(),
             sessions: Arc::new(SessionTable::new(limits, lease_term)),
             dispatch: Arc::new(Dispatch {
                 tree,
@@ -231,6 +237,7 @@ impl<T: Tree> FilesService<T> {
         for session in self.sessions.end_peer(node) {
             self.dispatch.coherence.cut(session.id);
             self.dispatch.close(&session);
+            self.strike_later(&session);
         }
     }
 
@@ -243,7 +250,7 @@ impl<T: Tree> FilesService<T> {
             );
             m::SERVER_SESSIONS_EXPIRED.add_one();
             self.dispatch.coherence.cut(session.id);
-            self.dispatch.lapse(&session);
+            self.lapse(&session);
         }
         self.dispatch.settling.tick(clock::since_boot());
         for session in self.dispatch.coherence.tick() {
@@ -253,10 +260,33 @@ impl<T: Tree> FilesService<T> {
                     "a mount of this peer did not give back leases within {} s: its session is ended",
                     self.settings.limits.patience.as_secs()
                 );
-                self.dispatch.lapse(&session);
+                self.lapse(&session);
             }
         }
         self.dispatch.sweep_all();
+        let now = clock::since_boot();
+        let over: Vec<_> = self.vanished.lock().extract_if(.., |(due, _)| *due <= now).collect();
+        over.into_iter().for_each(|(_, client)| self.strike(client));
+    }
+
+    /// A session is over without a goodbye; its client may come back.
+    fn lapse(&self, session: &Arc<Session<T>>) {
+        self.dispatch.lapse(session);
+        self.strike_later(session);
+    }
+
+    /// Takes such a session out of the ledger when it can hold nothing any more, so that the next daemon does not wait for it.
+    /// That is a term after its last answer, for which another term is allowed.
+    fn strike_later(&self, session: &Session<T>) {
+        if session.remembers.load(Ordering::Acquire) {
+            let due = clock::since_boot() + 2 * self.settings.lease_term;
+            self.vanished.lock().push((due, ledger::name_of(&session.owner)));
+        }
+    }
+
+    fn strike(&self, client: u64) {
+        let ledger = Arc::clone(&self.ledger);
+        self.dispatch.tree.spawn(Box::new(move || ledger.remove(client)));
     }
 
     /// Answers a greeting.
@@ -290,7 +320,7 @@ impl<T: Tree> FilesService<T> {
             self.sessions.attach(owner, hello.session, || self.dispatch.tree.tenant(peer.node))?;
         if let Some(evicted) = evicted {
             self.dispatch.coherence.cut(evicted.id);
-            self.dispatch.lapse(&evicted);
+            self.lapse(&evicted);
         }
         if !attachment.resumed {
             self.dispatch.once.intents.begin(attachment.session.id, owner);
@@ -377,8 +407,7 @@ impl<T: Tree> FilesService<T> {
         self.dispatch.coherence.left(session.id);
         self.dispatch.coherence.writers.left(&session.owner);
         if session.remembers.load(Ordering::Acquire) {
-            let (ledger, client) = (Arc::clone(&self.ledger), ledger::name_of(&session.owner));
-            self.dispatch.tree.spawn(Box::new(move || ledger.remove(client)));
+            self.strike(ledger::name_of(&session.owner));
         }
     }
 

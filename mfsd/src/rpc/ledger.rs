@@ -31,7 +31,7 @@ pub(super) struct Ledger {
 struct Names {
     /// Of the daemon before this one; they have not greeted yet.
     before: BTreeSet<u64>,
-    /// And how many of their sessions did not say goodbye.
+    /// And how many of their sessions may hold leases.
     now: BTreeMap<u64, usize>,
 }
 
@@ -96,7 +96,7 @@ impl Ledger {
         written
     }
 
-    /// A client has said goodbye in one of its sessions.
+    /// One session of a client holds nothing any more.
     pub(super) fn remove(&self, client: u64) {
         let mut names = self.names.lock();
         let Some(sessions) = names.now.get_mut(&client) else { return };

@@ -22,6 +22,7 @@
 //!   Coherence::noticing                                  (what was admitted may run under it)
 //!     Coherence::inner                                   (a leaf)
 
+mod calls;
 mod coherence;
 mod dispatch;
 mod draining;

@@ -32,9 +32,13 @@ impl<T: Tree> Route<T> {
             ));
         };
         let requests = framing::requests(call)?;
+        let place = self.0.calls.admit(peer.node, self.0.limits())?;
         let (outbox, inbox) = mpsc::unbounded_channel();
         tokio::spawn(Conversation::new(Arc::clone(&self.0), peer, outbox).hold(requests));
-        Ok(framing::response(UnboundedReceiverStream::new(inbox).map(leave)))
+        Ok(framing::response(UnboundedReceiverStream::new(inbox).map(move |reply| {
+            let _until_all_have_left = &place;
+            leave(reply)
+        })))
     }
 }
 

@@ -31,6 +31,7 @@ use crate::peer::{Origin, Peer};
 
 mod handles;
 mod leases;
+mod leftovers;
 mod write_back;
 
 /// A running service and the way to dial it.
@@ -92,6 +93,10 @@ impl Daemon {
 
     /// A stream that is not greeted yet.
     async fn dial(&self) -> Client {
+        self.try_dial().await.expect("a stream")
+    }
+
+    async fn try_dial(&self) -> Result<Client, tonic::Status> {
         let dials = self.dials.clone();
         let connector = tower::service_fn(move |_: Uri| {
             let (ours, theirs) = tokio::io::duplex(64 << 10);
@@ -103,8 +108,8 @@ impl Daemon {
         let mut client = FilesClient::new(channel);
         let (outbound, requests) = mpsc::unbounded_channel();
         let stream = client.operate(UnboundedReceiverStream::new(requests)).await;
-        let inbound = stream.expect("a stream").into_inner();
-        Client { outbound, inbound, epoch: Epoch::FIRST, next: 1 }
+        let inbound = stream?.into_inner();
+        Ok(Client { outbound, inbound, epoch: Epoch::FIRST, next: 1 })
     }
 
     async fn greeted(&self, session: Option<SessionId>) -> (Client, Welcome) {
@@ -384,26 +389,6 @@ async fn a_wait_for_a_lock_ends_when_it_is_given_up_or_over() {
     request.deadline = Some(Duration::from_millis(100));
     client.send(ClientMessage::Request(request));
     assert_eq!(client.reply().await.result, Err(Failure::File(Errno::Again)));
-}
-
-#[tokio::test]
-async fn a_session_that_ends_frees_what_it_held() {
-    let daemon = Daemon::start(Duration::from_millis(1), Limits::default());
-    let (mut client, first) = daemon.greeted(None).await;
-    client.call(create(FILE, 1)).await.unwrap();
-    drop(client);
-    // With a lease term of next to nothing the session goes at the next tick.
-    loop {
-        let (mut client, welcome) = daemon.greeted(Some(first.session)).await;
-        if !welcome.resumed {
-            assert_ne!(welcome.session, first.session);
-            let unknown = refused(client.call(write(1, b"x")).await);
-            assert_eq!(unknown.code, ProtocolCode::UnknownOpen);
-            client.send(ClientMessage::Goodbye);
-            assert_eq!(client.receive().await, None, "a goodbye ends the stream");
-            return;
-        }
-    }
 }
 
 #[tokio::test]
