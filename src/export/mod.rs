@@ -339,12 +339,13 @@ impl Export {
         &self.tree.budget
     }
 
-    /// Lets go of mounts that nothing used for so long, so that `umount(8)` works, and of what was looked up to be
+    /// Lets go of mounts that nothing used for so long, so that `umount(8)` works, of removed files, and of what was looked up to be
     /// used and was not. To be called every few seconds.
     pub fn release_idle(&self, idle: Duration) {
         self.tree.awaited.end(awaited::SOON);
         self.tree.inherited.end();
         self.tree.mounts.release_idle(idle);
+        self.tree.unpin_removed();
     }
 }
 

@@ -4,11 +4,13 @@
 //! but a working directory does not. So directories that were used by their ids have half of the table for themselves,
 //! and the use of one counts for those above it, to which a walk comes back.
 //!
-//! Lock order: `Pinned::table` is a leaf.
+//! Lock order: `Pinned::swept` is never waited for; `Pinned::table` is a leaf.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
+
+use rustix::fs::{AtFlags, StatxFlags, statx};
 
 use super::fd_budget::{FdBudget, FdSlot};
 use super::file_id::FileRef;
@@ -16,17 +18,22 @@ use super::mounts::{Mount, MountKey};
 use crate::sync::Mutex;
 use crate::types::Errno;
 
+/// How many pins one sweep looks at, by a system call each.
+const SWEEP: usize = 4_096;
+
 /// The table of one lifetime of an export.
 #[derive(Debug)]
 pub(super) struct Pinned {
     life: u64,
     budget: FdBudget,
     table: Mutex<Table>,
+    /// The index with which the next sweep begins.
+    swept: Mutex<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    by_index: HashMap<u64, Pin>,
+    by_index: BTreeMap<u64, Pin>,
     /// The mount belongs to it: one file may be reached through one that is read-only and one that is not.
     by_inode: HashMap<(MountKey, InodeKey), u64>,
     /// Last use to index, the oldest first, of directories that were used by their ids.
@@ -42,7 +49,7 @@ pub type InodeKey = ((u32, u32), u64);
 
 #[derive(Debug)]
 struct Pin {
-    fd: OwnedFd,
+    fd: Arc<OwnedFd>,
     mount: Arc<Mount>,
     inode: (MountKey, InodeKey),
     used: u64,
@@ -57,7 +64,7 @@ impl Pinned {
     /// An empty table, which may use a quarter of the budget.
     pub(super) fn new(budget: &FdBudget) -> Self {
         let budget = budget.part((budget.limit() / 4).max(1));
-        Self { life: rand::random(), budget, table: Mutex::default() }
+        Self { life: rand::random(), budget, table: Mutex::default(), swept: Mutex::default() }
     }
 
     /// Pins a file, and answers what names it from now on: the same as before if it is pinned already.
@@ -82,7 +89,7 @@ impl Pinned {
                         Err(_) => {}
                     }
                 };
-                let fd = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
+                let fd = Arc::new(rustix::io::fcntl_dupfd_cloexec(fd, 0)?);
                 let mount = Arc::clone(mount);
                 table.insert(Pin { fd, mount, inode, used: 0, parent: None, _slot: slot })
             }
@@ -113,6 +120,28 @@ impl Pinned {
     /// Lets a file go that has no name any more: the pin alone would keep its space.
     pub(super) fn forget(&self, index: u64) {
         self.table.lock().forget(index);
+    }
+
+    /// The same for those that nobody asks for any more, as is usual after a removal: some of them with each call.
+    pub(super) fn sweep(&self, is_needed: impl Fn(&FileRef) -> bool) {
+        // A file system that hangs holds up one thread, not one more with each call.
+        let Some(mut swept) = self.swept.try_lock() else { return };
+        let table = self.table.lock();
+        let mut rest = table.by_index.range(*swept..).map(|(index, _)| *index);
+        let indices: Vec<_> = rest.by_ref().take(SWEEP).collect();
+        *swept = rest.next().unwrap_or(0);
+        drop(table);
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT;
+        for index in indices {
+            // It is closed without the lock: to free a large file takes long.
+            let fd = self.table.lock().by_index.get(&index).map(|pin| Arc::clone(&pin.fd));
+            let stat = fd.as_ref().and_then(|fd| statx(fd, c"", flags, StatxFlags::NLINK).ok());
+            if stat.is_some_and(|stat| stat.stx_nlink == 0)
+                && !is_needed(&FileRef::Pinned { life: self.life, index })
+            {
+                self.forget(index);
+            }
+        }
     }
 }
 

@@ -241,6 +241,12 @@ impl Tree {
         Ok((fd, mount))
     }
 
+    /// Lets go of pinned files that were removed and are not open.
+    pub(super) fn unpin_removed(&self) {
+        self.pinned
+            .sweep(|file| self.seal.seal(file).is_ok_and(|id| self.without_name(&id).is_some()));
+    }
+
     /// Whether it is the file system that would say ESTALE of an id, and so that its file was removed.
     pub(super) fn has_handle(&self, id: &FileId) -> bool {
         let Ok(FileRef::Handle(key, _)) = self.seal.unseal(id) else { return false };

@@ -390,6 +390,9 @@ impl MountedFs {
             let there = exchange.then(|| at(kernels.0.0, from));
             cache.has_renamed(file, to, there.as_ref());
         }
+        if let Some(file) = replaced.filter(|file| moved != Some(*file)) {
+            cache.has_removed(since_boot(), file);
+        }
         if let Some(file) = moved {
             cache.has_renamed(file, from, Some(&at(kernels.1.0, to)));
         }

@@ -21,6 +21,9 @@ const SAMPLE: usize = 32;
 /// A longer listing is not mended: that holds the lock of the cache, perhaps for somebody who wants its first entry alone.
 const MOST_MENDED: usize = 16_384;
 
+/// So many names are noted as missing before all those are forgotten, or half as many as there are. A spool never uses one twice.
+const MOST_ABSENT: usize = 8_192;
+
 /// Names a time in which the attributes of one file are remembered without a break; never twice.
 pub(super) type Tenure = NonZeroU64;
 
@@ -45,6 +48,8 @@ pub(super) struct Directory {
     losses: u64,
     /// How many names there may be before it is looked which are over.
     room: usize,
+    /// How many were noted as missing since those were last forgotten.
+    absent: usize,
 }
 
 /// A listing, and the names that were removed since. A new name it cannot take in: only the home knows where that stands.
@@ -139,6 +144,12 @@ impl Directory {
 
     /// Notes what an answer said under the directory's lease.
     pub(super) fn set(&mut self, name: &FileName, found: Name) {
+        if found == Name::Absent {
+            if self.is_complete {
+                return drop(self.names.remove(name));
+            }
+            self.count_absent();
+        }
         let known = Known { name: found, before: self.losses + 1, during: None };
         self.names.insert(name.detached(), known);
     }
@@ -214,11 +225,40 @@ impl Directory {
         !self.names.is_empty()
     }
 
+    fn count_absent(&mut self) {
+        if self.absent >= MOST_ABSENT.max(self.names.len() / 2) {
+            self.names.retain(|_, known| known.name != Name::Absent);
+            self.absent = 0;
+        }
+        self.absent += 1;
+    }
+
     fn sort_out(&mut self, tenures: Tenures<'_>) {
         if self.names.len() >= self.room {
             self.names.retain(|_, known| known.is_true(self.losses, tenures));
             self.room = 2 * self.names.len();
             self.names.shrink_to(self.room);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_names_do_not_pile_up() {
+        let name = |number: usize| FileName::parse(number.to_string().into_bytes()).unwrap();
+        let (mut partial, mut whole) = (Directory::default(), Directory::default());
+        whole.complete(Arc::default());
+        for (directory, most) in [(&mut partial, MOST_ABSENT), (&mut whole, 0)] {
+            directory.set(&name(0), Name::Unknown);
+            for missing in (1..3 * MOST_ABSENT).map(name) {
+                directory.set(&missing, Name::Absent);
+                assert_eq!(directory.name(&missing, &|_| None), Some(Name::Absent));
+                assert!(directory.names.len() <= most + 1);
+            }
+            assert_eq!(directory.name(&name(0), &|_| None), Some(Name::Unknown));
         }
     }
 }

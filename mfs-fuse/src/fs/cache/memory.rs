@@ -116,6 +116,20 @@ impl Memory {
         }
     }
 
+    /// Drops the names of a directory, also those that outlast its lease, unless it is listed or was changed under that.
+    pub(super) fn drop_lasting(&mut self, directory: InodeNo) {
+        let file = self.files.get_mut(&directory);
+        if file.and_then(|file| file.directory.take_if(|known| known.version == 0)).is_some() {
+            self.drop_under(directory, Leases::DIRECTORY);
+        }
+    }
+
+    /// Whether a file is known to have no name, which is no use of it.
+    pub(super) fn is_removed(&self, ino: InodeNo) -> bool {
+        let attr = self.files.get(&ino).and_then(|file| file.attr.as_ref());
+        attr.is_some_and(|attr| attr.nlink == 0)
+    }
+
     /// Forgets the file that was used longest ago, roughly; says which.
     pub(super) fn evict(&mut self) -> Option<InodeNo> {
         while let Some(ino) = self.order.pop_front() {

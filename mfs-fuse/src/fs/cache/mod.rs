@@ -46,6 +46,7 @@ use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::{self, since_boot};
 use mfs::procfs;
 use mfs::sync::{Mutex, RwLock};
+use mfs::telemetry::metrics::MOUNT_CACHE_BYTES;
 use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
 use mfs::types::{InodeNo, Leases, NodeId};
 use mfs::wire::{Leased, MAX_LEASED, Recall, features};
@@ -210,6 +211,8 @@ impl Cache {
             }
         }
         let nodes: Vec<_> = self.nodes.read().iter().map(|(id, n)| (*id, n.clone())).collect();
+        let bytes: usize = nodes.iter().map(|(_, node)| node.bytes.load(Relaxed)).sum();
+        MOUNT_CACHE_BYTES.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         for (id, node) in nodes {
             if !node.is_valid(now) && self.pages.is_holding(id) {
                 self.pages.lost(id);

@@ -223,6 +223,10 @@ impl NodeCache {
                 }
                 if leases.contains(Leases::PLACE) {
                     followed.extend(inner.followed.left(now, *ino).map(|left| (*ino, left)));
+                    // If it is being removed, nothing will be heard of it again.
+                    if !inner.holder.holds(now, *ino, Leases::DIRECTORY) {
+                        inner.memory.drop_lasting(*ino);
+                    }
                 }
             }
             lent.retain(|(ino, numbers)| {

@@ -33,14 +33,18 @@ impl NodeCache {
         }
     }
 
-    /// The leases on those files that were forgotten or pushed out since the last call, and of which nothing is remembered.
+    /// The leases on those files that were forgotten or pushed out since the last call, and of which nothing is remembered,
+    /// or that were used after their removal.
     pub(super) fn take_spare(&self, now: Duration) -> Vec<Touch> {
         let mut inner = self.inner.lock();
-        let Inner { holder, spare, .. } = &mut *inner;
+        let Inner { holder, memory, spare, .. } = &mut *inner;
         let is_used = |ino| {
             holder.holds(now, ino, Leases::ATTRIBUTES) || holder.holds(now, ino, Leases::DIRECTORY)
         };
         let files = std::mem::take(spare).into_iter();
-        files.filter(|ino| !is_used(*ino)).map(|ino| (ino, SPARE)).collect()
+        files
+            .filter(|ino| !is_used(*ino) || memory.is_removed(*ino))
+            .map(|ino| (ino, SPARE))
+            .collect()
     }
 }

@@ -81,6 +81,8 @@ struct Inner {
     streams: HashMap<SessionId, Streams>,
     /// Sessions that are to be ended.
     cut: Vec<SessionId>,
+    /// What sessions hold of files from which others have taken a name since the last tick (`removed`).
+    unnamed: HashMap<SessionId, Vec<Touch>>,
     guards: Guards,
     delegated: Delegated,
     kept_back: KeptBack,
@@ -155,6 +157,7 @@ impl Coherence {
                 growing: HashMap::default(),
                 streams: HashMap::default(),
                 cut: Vec::new(),
+                unnamed: HashMap::default(),
                 guards: Guards::new(guards),
                 delegated: Delegated::default(),
                 kept_back,
@@ -251,6 +254,7 @@ impl Coherence {
     /// Time has passed. The sessions that are to be ended: they did not return what they were asked for.
     pub(super) fn tick(&self) -> Vec<SessionId> {
         self.step(Event::Tick);
+        self.ask_for_places();
         self.tell(|lengths| lengths.tick(clock::since_boot()));
         let mut inner = self.inner.lock();
         m::SERVER_LEASES.set(i64::try_from(inner.grantor.len()).unwrap_or(i64::MAX));

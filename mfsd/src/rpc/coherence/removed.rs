@@ -4,7 +4,7 @@
 use mfs::lease::Event;
 use mfs::types::{InodeNo, Leases, SessionId};
 
-use super::Coherence;
+use super::{Coherence, Inner};
 
 /// What a file is kept open for.
 const READING: Leases = Leases::HANDLE.union(Leases::DATA_READ);
@@ -32,6 +32,22 @@ impl Coherence {
         let keeps = |holder, held: Leases| holder != session && held.contains(Leases::DATA_READ);
         if self.has_holder(ino, keeps) {
             self.step(Event::Told(session, vec![(ino, Leases::DATA_READ)]));
+        }
+        let Inner { grantor, unnamed, .. } = &mut *self.inner.lock();
+        for (holder, held) in grantor.holders(ino) {
+            if holder != session && held.contains(Leases::PLACE) {
+                // Under another name its attributes may be leased anew meanwhile, and are never held without the place.
+                unnamed.entry(holder).or_default().push((ino, Leases::ATTRIBUTES | Leases::PLACE));
+            }
+        }
+    }
+
+    /// Asks back the places of such files, many in one message. A removal need not wait for them, but they would stay until
+    /// those kernels forget the files, and count against what is leased and watched.
+    pub(super) fn ask_for_places(&self) {
+        let unnamed = std::mem::take(&mut self.inner.lock().unnamed);
+        for (holder, places) in unnamed {
+            self.step(Event::Returned(holder, 0, places));
         }
     }
 
