@@ -108,3 +108,20 @@ while not os.path.exists('/tmp/asked'): time.sleep(0.01)
 os.close(other); assert os.wait()[1] == 0";
     while_stopped(&cluster, program);
 }
+
+#[test]
+fn flock_of_a_program_of_32_bits_meets_that_of_others() {
+    // exit(-flock(0, LOCK_EX | LOCK_NB)); no library of 32 bits need be installed.
+    const PROGRAM: &str =
+        ".globl _start; _start: mov $143, %eax; mov $0, %ebx; mov $6, %ecx; int $0x80
+        sub %eax, %ebx; mov $1, %eax; int $0x80";
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run("touch /data/f");
+    for node in cluster.nodes() {
+        let said = node.run(&format!(
+            "cd /data && echo '{PROGRAM}' | gcc -m32 -nostdlib -static -x assembler -o lock - &&
+             for other in 'flock /mfs/n2/data/f' ''; do $other ./lock <>/mfs/n2/data/f && echo 0 || echo $?; done"
+        ));
+        assert_eq!(said, "11\n0", "EWOULDBLOCK, unless it is free");
+    }
+}

@@ -13,6 +13,7 @@ use mfs::procfs;
 use mfs::types::op::{LockFamily, LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
 
+use super::compat;
 use super::signals::Signals;
 use super::statuses::Statuses;
 
@@ -78,7 +79,7 @@ const MOST_LOOKS: usize = FALLS_ASLEEP + 500;
 /// Most ancestors looked at: a loop through a reused number must end.
 const MAX_ANCESTORS: usize = 1_024;
 
-/// System calls by what they do with a name.
+/// System calls by what they do with a name. `compat` must know each call that this file names.
 const OPENS: [i64; 4] = [libc::SYS_open, libc::SYS_creat, libc::SYS_openat, libc::SYS_openat2];
 const RENAMES: [i64; 3] = [libc::SYS_rename, libc::SYS_renameat, libc::SYS_renameat2];
 const MAKES: [i64; 6] = [
@@ -91,12 +92,12 @@ const MAKES: [i64; 6] = [
 ];
 const REMOVES: [i64; 3] = [libc::SYS_unlink, libc::SYS_unlinkat, libc::SYS_rmdir];
 
-/// Those that remove an extended attribute. The last are removexattrat, and the first three for programs of 32 bits.
-const REMOVES_XATTR: [i64; 7] =
-    [libc::SYS_removexattr, libc::SYS_lremovexattr, libc::SYS_fremovexattr, 466, 235, 236, 237];
+/// Those that remove an extended attribute. The last is removexattrat.
+const REMOVES_XATTR: [i64; 4] =
+    [libc::SYS_removexattr, libc::SYS_lremovexattr, libc::SYS_fremovexattr, 466];
 
-/// Those that list a directory. The last two are the same for programs of 32 bits.
-const LISTS: [i64; 4] = [libc::SYS_getdents, libc::SYS_getdents64, 141, 220];
+/// Those that list a directory.
+const LISTS: [i64; 2] = [libc::SYS_getdents, libc::SYS_getdents64];
 
 // === impl Asker ===
 
@@ -287,7 +288,7 @@ impl Asker {
             }
             line = look()?;
         }
-        Some(line)
+        Some(compat::translate(line, || fs::read(format!("/proc/{}/auxv", self.tid)).ok()))
     }
 
     /// The process of the thread; `None` if it cannot be seen.
