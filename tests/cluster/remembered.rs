@@ -360,3 +360,11 @@ fn old_files_make_room_for_new_ones() {
     assert!(asks("/mfs/n2/data/old") >= 100, "there is room for 200");
     eventually("the new ones are remembered", LONG, || asks("/mfs/n2/data/new") == 0);
 }
+
+#[test]
+fn an_own_file_is_opened_for_writing_without_asking_however_often() {
+    let cluster = Setup::nodes(1).up();
+    let line = r#"python3 -Ic 'opens = [open("f", "a") for _ in range(900)]' || exit"#;
+    let sent = requests_of(cluster.node(1), "/mfs/n1/data", &format!("touch f; {line}"), line);
+    assert!(sent < 50, "{sent} requests");
+}

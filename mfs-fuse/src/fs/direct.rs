@@ -6,10 +6,9 @@
 
 use std::sync::Arc;
 
-use foldhash::HashMap;
 use mfs::client::Answered;
 use mfs::clock::since_boot;
-use mfs::consent::{DirectChange, DirectChanges, DirectWriting};
+use mfs::consent::{DirectChange, DirectChanges};
 use mfs::export::{Export, Opens, in_one_go};
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
@@ -21,13 +20,10 @@ use super::acl;
 use super::backing::Origin;
 use super::cache::{Changing, NodeCache};
 use super::local::Local;
+use super::written::Written;
 
 /// Bits of a mode that let a file be run.
 const RUNS: u16 = 0o111;
-
-/// While so many files are being written, one that is there is opened through mfsd. Each keeps all files of its part of the table
-/// from being leased (`mfs::consent`): these together less than one in a hundred.
-const MOST_WRITTEN: usize = 256;
 
 /// What there is consent to.
 ///
@@ -40,15 +36,7 @@ pub(super) struct Direct {
 #[derive(Debug, Default)]
 struct Inner {
     consent: Option<(Arc<DirectChanges>, Arc<NodeCache>)>,
-    written: HashMap<OpenId, Written>,
-}
-
-/// A file that is open to be written, and not at mfsd.
-#[derive(Debug)]
-struct Written {
-    writing: DirectWriting,
-    /// It was made by this open.
-    is_new: bool,
+    written: Written,
 }
 
 /// What has become of a change.
@@ -77,7 +65,7 @@ impl Local {
         let before: Vec<_> = {
             let mut inner = self.direct.inner.lock();
             inner.consent = consent;
-            inner.written.keys().copied().collect()
+            inner.written.opens()
         };
         self.tell(origin, before).await;
     }
@@ -164,17 +152,12 @@ impl Local {
     /// Whether a file was made here and is written yet: it has no capabilities, which whoever gives it some here must tell
     /// mfsd of.
     pub fn is_new(&self, ino: InodeNo) -> bool {
-        self.direct
-            .inner
-            .lock()
-            .written
-            .values()
-            .any(|file| file.is_new && file.writing.ino() == ino)
+        self.direct.inner.lock().written.is_new(ino)
     }
 
     /// An open has ended.
     pub(super) fn has_closed(&self, open: OpenId) {
-        let written = self.direct.inner.lock().written.remove(&open);
+        let written = self.direct.inner.lock().written.remove(open);
         drop(written); // without the lock
     }
 
@@ -183,9 +166,7 @@ impl Local {
         if inner.written.is_empty() {
             return Vec::new();
         }
-        let ino = self.export().number_of(file);
-        let of_file = inner.written.iter().filter(|(_, file)| Some(file.writing.ino()) == ino);
-        of_file.map(|(open, _)| *open).collect()
+        self.export().number_of(file).map_or_else(Vec::new, |ino| inner.written.opens_of(ino))
     }
 
     /// Has mfsd open files, too, that are written here.
@@ -220,20 +201,22 @@ impl Direct {
         (caller, open): (&Caller, &Open),
         opens: &dyn Opens,
     ) -> Option<Tried> {
-        let has_room = self.inner.lock().written.len() < MOST_WRITTEN;
+        let has_room = |ino| self.inner.lock().written.has_room_for(ino);
         // Should it become a program, mfsd learns of this writer by a lease of the kernel alone.
-        if !has_room || !export.abilities().leases {
+        if !export.abilities().leases {
             return None;
         }
         // There is no glance at a file system that may hang.
         let look = GetAttr { file: open.file.clone(), open: None }.into();
         let writing = match export.glance(&look, opens)? {
-            Ok(Outcome::Attr(attr)) if attr.mode & RUNS == 0 => changes.write(attr.ino)?,
+            Ok(Outcome::Attr(attr)) if attr.mode & RUNS == 0 && has_room(attr.ino) => {
+                changes.write(attr.ino)?
+            }
             Ok(_) | Err(_) => return None,
         };
         let opened = export.open_unless_leased(caller, open, opens).ok()?;
         MOUNT_DIRECT_OPERATIONS.count(&open.clone().into());
-        self.inner.lock().written.insert(open.open, Written { writing, is_new: false });
+        self.inner.lock().written.add(open.open, writing);
         // Not `is_own`: its attributes change unseen from now on, so their lease is not kept.
         Some(Tried::Made(Answered::without(Ok(Outcome::Opened(opened))), None))
     }
@@ -242,7 +225,7 @@ impl Direct {
     fn writes(&self, changes: &Arc<DirectChanges>, open: OpenId, ino: InodeNo) -> Option<OpenId> {
         match changes.write(ino) {
             Some(writing) => {
-                self.inner.lock().written.insert(open, Written { writing, is_new: true });
+                self.inner.lock().written.add_new(open, writing);
                 None
             }
             // Somebody has looked at it already.

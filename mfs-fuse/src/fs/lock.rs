@@ -18,7 +18,7 @@ use super::process::Asker;
 use super::write_behind::attr_in;
 
 /// Between two attempts: an interrupted caller waits this long at most, and a lock that was not given back through this mount
-/// is found free as late.
+/// is found free as late. In a crowd he waits for several (`lock_waiters`).
 const SLICE: Duration = Duration::from_millis(20);
 
 /// How long a lock that was refused is given for the opens that were closed before: the kernel hands them
@@ -150,7 +150,8 @@ impl MountedFs {
                     if asker.is_interrupted() {
                         return Err(Errno::Intr);
                     }
-                    let _ = tokio::time::timeout(SLICE, waiter.woken()).await; // either way it is time to try
+                    let pause = SLICE * waiter.slices();
+                    let _ = tokio::time::timeout(pause, waiter.woken()).await; // either way it is time to try
                 }
                 Ok(()) if kind != LockKind::Unlock => {
                     // What was read before is not what the last holder has left.

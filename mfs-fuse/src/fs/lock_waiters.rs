@@ -11,6 +11,12 @@ use mfs::sync::Mutex;
 use mfs::types::InodeNo;
 use tokio::sync::Notify;
 
+/// So many who wait for one file try by themselves in each slice. Hundreds would take a processor for it.
+const TRYING: usize = 50;
+
+/// Most slices for which one of them sleeps, and so does not look at his signals.
+const MOST_SLICES: u32 = 10;
+
 /// The files that are waited for, by the kernel's numbers.
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
@@ -48,6 +54,12 @@ impl LockWaiters {
 // === impl LockWaiter ===
 
 impl LockWaiter<'_> {
+    /// For how many slices he sleeps unless he is woken.
+    pub(super) fn slices(&self) -> u32 {
+        let count = self.waiters.files.lock().get(&self.ino).map_or(1, |(count, _)| *count);
+        u32::try_from(count.div_ceil(TRYING)).unwrap_or(u32::MAX).min(MOST_SLICES)
+    }
+
     /// Until it is his turn to try.
     pub(super) async fn woken(&self) {
         self.released.notified().await;
@@ -82,5 +94,15 @@ mod tests {
         assert!(is_woken(&second));
         drop((other, second));
         assert!(waiters.files.lock().is_empty());
+    }
+
+    #[test]
+    fn the_more_wait_for_a_file_the_less_often_each_tries() {
+        let waiters = LockWaiters::default();
+        let among = |count| {
+            let all: Vec<_> = (0..count).map(|_| waiters.add(InodeNo::FIRST)).collect();
+            all[0].slices()
+        };
+        assert_eq!([5_000, 400, 50, 1].map(among), [10, 8, 1, 1]);
     }
 }

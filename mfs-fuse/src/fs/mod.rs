@@ -77,6 +77,7 @@ pub mod turns;
 mod unpassed;
 mod write_back;
 pub mod write_behind;
+mod written;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
