@@ -195,7 +195,7 @@ def listed(directory, _inputs):
 
 def things(directory, _inputs):
     growth.allow_descriptors()
-    for group, count in [(growth.opens, 4000), (growth.locks, 800), (growth.waiters, 500)]:
+    for group, count in [(growth.opens, 4000), (growth.locks, 800), (growth.waiters, 500), (growth.waiters, 4000)]:
         os.chdir(tempfile.mkdtemp(dir=directory))
         yield from ((f"{row} ({count:,})", taken) for row, taken in group(count))
 
