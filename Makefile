@@ -87,6 +87,7 @@ bench:
 	@scripts/bench-files --programs $(TRAINED)
 	@scripts/bench-profile --programs $(TRAINED)
 	@scripts/bench-scale --programs $(TRAINED)
+	@scripts/bench-links $(TRAINED)
 	@scripts/bench-jobs
 	@$(MAKE) --no-print-directory bench-parts
 

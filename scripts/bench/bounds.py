@@ -34,9 +34,13 @@ class Prices:
 
     def take_streams(self):
         for kind in ["tls", "tcp"]:
-            words = [kind, self.address, next(self.ports), str(self.certificate)]
-            with _server(self.lab, sys.executable, __file__, "serve", *words):
-                self.samples[kind].append(float(self.lab.on("n2", sys.executable, __file__, "fetch", *words)))
+            self.samples[kind].append(self.stream(kind, STREAM))
+
+    def stream(self, kind, size):
+        """Megabytes a second of so many bytes over "tls" or "tcp"."""
+        words = [kind, self.address, next(self.ports), str(self.certificate)]
+        with _server(self.lab, sys.executable, __file__, "serve", *words, str(size)):
+            return float(self.lab.on("n2", sys.executable, __file__, "fetch", *words))
 
 
 def medians(samples):
@@ -62,7 +66,7 @@ class _server:
         self.child.wait()
 
 
-def _serve(kind, address, port, certificate):
+def _serve(kind, address, port, certificate, size):
     with socket.create_server((address, port)) as listener:
         peer, _ = listener.accept()
     if kind == "tls":
@@ -70,7 +74,7 @@ def _serve(kind, address, port, certificate):
         context.load_cert_chain(certificate)
         peer = context.wrap_socket(peer, server_side=True)
     piece = bytes(PIECE)
-    for _ in range(STREAM // PIECE):
+    for _ in range(size // PIECE):
         peer.sendall(piece)
     peer.close()
 
@@ -93,8 +97,8 @@ def _fetch(kind, address, port, certificate):
 
 
 if __name__ == "__main__":
-    act, kind, address, port, certificate = sys.argv[1:]
+    act, kind, address, port, certificate, *size = sys.argv[1:]
     if act == "serve":
-        _serve(kind, address, int(port), certificate)
+        _serve(kind, address, int(port), certificate, int(*size))
     else:
         print(_fetch(kind, address, int(port), certificate))

@@ -117,11 +117,12 @@ class Place:
                 run(command, 20)
             sample["done"] = BRIEF_TIMES
 
-    def loop(self, key, operation, directory, files, seconds, threads=1):
+    def loop(self, key, operation, directory, files, seconds, threads=1, times=1):
         """One operation on each of so many files of 4 KiB; how many it managed."""
         with self.measured(key) as sample:
-            said = run([f"{self.inputs}/loops", operation, directory, str(files), "4096", str(threads), str(seconds)], seconds + 20)
-            sample.update(json.loads(said))
+            command = [f"{self.inputs}/loops", operation, directory, str(files), "4096", str(threads), str(seconds)]
+            said = [json.loads(run(command, seconds + 20)) for _ in range(times)]
+            sample.update({name: sum(one[name] for one in said) for name in ["done", "seconds"]})
         return sample["done"]
 
     def map(self, key, file, order, seconds=4, times=1):

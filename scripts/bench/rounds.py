@@ -417,6 +417,22 @@ def rivals(directory, _inputs):
         yield "make a directory that the other removes", growth.each(lambda _: (os.mkdir("d"), os.rmdir(f"{there}/d")), range(50))
 
 
+def stores(directory, _inputs):
+    """One mount reads what another has stored through a mapping."""
+    os.chdir(directory)
+    with other_mount(directory) as there:
+        for pages, step in [(4, 1), (16, 1), (2048, 1), (1024, 2)]:
+            with tempfile.NamedTemporaryFile(dir=".") as file:
+                file.truncate(pages * step * mmap.PAGESIZE)
+                with mmap.mmap(file.fileno(), 0) as mapped:
+                    mapped[::step * mmap.PAGESIZE] = b"x" * pages
+                    # Not by a new process, whose end of the mapping would write it back.
+                    began = time.monotonic()
+                    with open(f"{there}/{Path(file.name).name}", "rb", buffering=0) as other:
+                        assert other.read(1) == b"x"
+                    yield f"read a byte after stores into {pages:,} pages{' apart' * (step > 1)}", (time.monotonic() - began) * 1e6
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -426,7 +442,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats, "held": held}
+    "repeats": repeats, "held": held, "stores": stores}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

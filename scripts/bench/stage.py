@@ -2,6 +2,7 @@
 
 A store is mounted in this process's own mount namespace and has no name elsewhere, and a laboratory goes with the process that made it. So nothing is
 left behind, however this process ends."""
+import argparse
 import json
 import os
 import re
@@ -26,6 +27,7 @@ WITHOUT_MFS = "others"
 # After so long a file system answers nothing any more.
 GROUP_SECONDS = 900
 MOUNT_AGAIN = "umount /mfs && mount /mfs"
+LINK = "megabits a second / milliseconds of a round trip / percent of packets lost"
 
 
 class Column(NamedTuple):
@@ -41,6 +43,17 @@ class Column(NamedTuple):
     @property
     def is_mfs(self):
         return self.remount == MOUNT_AGAIN
+
+
+def link(word):
+    """As an argument names it."""
+    try:
+        megabits, milliseconds, lost = map(float, word.split("/"))
+        if 0.1 <= megabits <= 1e5 and 0 <= milliseconds <= 1000 and 0 <= lost <= 50:
+            return megabits, milliseconds, lost
+    except ValueError:
+        pass
+    raise argparse.ArgumentTypeError("a link has 0.1 to 100000 megabits, up to 1000 milliseconds and up to 50 percent, as in 100/20/0")
 
 
 def make_store(place, touched=False, gigabytes=GIGABYTES, files=None):
@@ -99,6 +112,10 @@ class Lab:
 
     def on(self, node, *words, **more):
         return self.run("exec", node, "--", *words, **more)
+
+    def set_link(self, figures):
+        """Of n2, once."""
+        self.on("n2", sys.executable, str(HERE / "link.py"), *map(str, figures))
 
     def meters(self, *nodes):
         """Files that tell the processor time of nodes, where the machine has control groups of version 2."""

@@ -14,8 +14,8 @@ def io(place):
     place.fio("write", file, "write", size, 20, "--bs=1m", "--end_fsync=1")
     if place.cool_all():
         place.fio("read-cold", file, "read", size, 12, "--bs=1m")
-    else:
-        run(f"cat {file} >/dev/null")
+    # Also after a cold reading, which takes long enough for a kernel to reclaim its beginning.
+    run(f"cat {file} >/dev/null")
     place.fio("read-warm", file, "read", size, 8, "--bs=1m")
     if place.cool_client():
         place.fio("read-fresh", file, "read", size, 10, "--bs=1m")
@@ -50,7 +50,7 @@ def meta(place):
     # Warm is what was looked at before, not what was just made. The kernel asks for the time of access once after each
     # first reading, which ls(1) does not want to know.
     run(f"cat {directory}/* >/dev/null; stat {directory}/* >/dev/null")
-    place.loop("stat-warm", "stat", directory, files, 2)
+    place.loop("stat-warm", "stat", directory, files, 2, times=BRIEF_TIMES)
     place.loop("open-warm", "read", directory, files, 3)
     if place.cool_all():
         place.loop("stat-cold", "stat", directory, files, 4)
