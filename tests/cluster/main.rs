@@ -6,6 +6,7 @@ mod absences;
 mod addresses;
 mod after_pause;
 mod backing;
+mod callers;
 mod churn;
 mod configuration;
 mod crashes;

@@ -20,6 +20,7 @@ mod backlog;
 mod bound;
 mod busy;
 pub mod cache;
+mod call_line;
 mod compat;
 mod conflicts;
 mod creation;

@@ -13,6 +13,7 @@ use mfs::procfs;
 use mfs::types::op::{LockFamily, LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
 
+use super::call_line::{is_of_worker, names_a_path, opens_what_is_there, system_call};
 use super::compat;
 use super::signals::Signals;
 use super::statuses::Statuses;
@@ -46,6 +47,8 @@ struct Status {
     effective: u64,
     /// The real user id.
     real: u32,
+    /// Its own file-system user id, whatever the kernel lends it for a call.
+    fsuid: u32,
     /// In how many pid namespaces it has a number, from ours on.
     depth: usize,
     signals: Signals,
@@ -65,6 +68,12 @@ const CAPABILITY_BITS: [(u32, Capabilities); 11] = [
     (28, Capabilities::LEASE),
     (31, Capabilities::SETFCAP),
 ];
+
+/// What an overlay needs to read a lower layer as who has mounted it (overlayfs.rst, "Permission model"). It does so in the
+/// threads of its users, and `/proc` shows only their own capabilities. The kernel has checked the call against the true ones
+/// (`default_permissions`).
+const LENT: Capabilities =
+    Capabilities::DAC_READ_SEARCH.union(Capabilities::FOWNER).union(Capabilities::SYS_ADMIN);
 
 /// How often it is looked at once whether a thread that has asked sleeps already: it takes a microsecond, unless another
 /// thread has its processor.
@@ -95,6 +104,10 @@ const REMOVES: [i64; 3] = [libc::SYS_unlink, libc::SYS_unlinkat, libc::SYS_rmdir
 /// Those that remove an extended attribute. The last is removexattrat.
 const REMOVES_XATTR: [i64; 4] =
     [libc::SYS_removexattr, libc::SYS_lremovexattr, libc::SYS_fremovexattr, 466];
+
+/// Those that tell attributes.
+const LOOKS: [i64; 5] =
+    [libc::SYS_stat, libc::SYS_fstat, libc::SYS_lstat, libc::SYS_newfstatat, libc::SYS_statx];
 
 /// Those that list a directory.
 const LISTS: [i64; 2] = [libc::SYS_getdents, libc::SYS_getdents64];
@@ -135,14 +148,18 @@ impl Asker {
             let capabilities = Capabilities::empty();
             return Caller { pid, umask, capabilities, ..user };
         }
+        // With io_uring(7) a program chooses among the credentials that it ever had.
+        let is_plain = || self.own_call().is_some_and(|call| call != libc::SYS_io_uring_enter);
+        let is_lent = self.uid == 0 && status.fsuid != 0 && is_plain();
+        let lent = if is_lent { LENT } else { Capabilities::empty() };
         Caller {
             groups: status.groups.iter().copied().take(Caller::MAX_GROUPS).collect(),
             pid: status.tgid,
             umask: status.umask,
             capabilities: if status.effective != 0 && self.in_our_user_namespace() {
-                file_capabilities(status.effective)
+                file_capabilities(status.effective) | lent
             } else {
-                Capabilities::empty()
+                lent
             },
             ..identity
         }
@@ -236,17 +253,21 @@ impl Asker {
     /// Whether the thread only wants to be told attributes, by stat(2) and its like; all else that has the kernel ask
     /// for them goes on by what the kernel then knows. The threads of this process only want to be told.
     pub fn only_looks(self) -> bool {
-        const LOOKS: [i64; 5] = [
-            libc::SYS_stat,
-            libc::SYS_fstat,
-            libc::SYS_lstat,
-            libc::SYS_newfstatat,
-            libc::SYS_statx,
-        ];
         match self.system_call().filter(|_| self.tid != 0) {
             Some((call, _)) => LOOKS.contains(&call),
             None => self.is_own(),
         }
+    }
+
+    /// Whether the thread is to be told attributes. `true` also where that cannot be read.
+    pub fn may_look(self) -> bool {
+        self.own_call().is_none_or(|call| LOOKS.contains(&call))
+    }
+
+    /// The number of its system call; `None` if it cannot be read, or the thread works for io_uring(7).
+    fn own_call(self) -> Option<i64> {
+        let line = (self.tid != 0).then(|| self.waits_in())??;
+        system_call(&line).filter(|_| !is_of_worker(&line)).map(|(call, _)| call)
     }
 
     /// Whether it is a thread of this process.
@@ -362,10 +383,16 @@ impl Status {
                     status.groups = words().filter_map(|group| group.parse().ok()).collect()
                 }
                 b"Umask" => status.umask = u32::from_str_radix(value(), 8).ok()?,
-                b"Uid" => status.real = words().next().and_then(|id| id.parse().ok()).unwrap_or(0),
+                b"Uid" => {
+                    let id = |at| words().nth(at).and_then(|id| id.parse().ok()).unwrap_or(0);
+                    (status.real, status.fsuid) = (id(0), id(3));
+                }
                 b"NSpid" => status.depth = words().count(),
                 b"CapEff" => status.effective = mask()?,
-                b"State" => status.signals.is_over = value().starts_with('Z'),
+                b"State" => {
+                    status.signals.is_over = value().starts_with('Z');
+                    status.signals.is_stopped = value().starts_with('T');
+                }
                 b"SigPnd" => status.signals.own = mask()?,
                 b"ShdPnd" => status.signals.shared = mask()?,
                 b"SigBlk" => status.signals.blocked = mask()?,
@@ -388,87 +415,6 @@ fn own_link(name: &str) -> Option<Vec<u8>> {
 /// and not followed, as by stat(2), which takes longer.
 fn namespace(link: &[u8]) -> Option<u64> {
     str::from_utf8(link).ok()?.strip_prefix("pid:[")?.strip_suffix(']')?.parse().ok()
-}
-
-/// The number and the second argument in a line `72 0x3 0x25 0x7ffc 0x0 0x0 0x0 0x7ffc 0x7f1d`
-/// (proc_pid_syscall(5)).
-fn system_call(line: &str) -> Option<(i64, u64)> {
-    let mut words = line.split_whitespace();
-    let number = words.next()?.parse().ok()?;
-    let second = words.nth(1)?.strip_prefix("0x")?;
-    Some((number, u64::from_str_radix(second, 16).ok()?))
-}
-
-/// Whether the system call in such a line is openat(2) without O_CREAT.
-fn opens_what_is_there(line: &str) -> bool {
-    let flags = line.split_whitespace().nth(3).and_then(|word| word.strip_prefix("0x"));
-    let flags = flags.and_then(|word| u64::from_str_radix(word, 16).ok());
-    system_call(line).is_some_and(|(call, _)| call == libc::SYS_openat)
-        && flags.is_some_and(|flags| flags & libc::O_CREAT as u64 == 0)
-}
-
-/// Whether the system call in such a line takes a path, and not a descriptor in place of it.
-fn names_a_path(line: &str) -> bool {
-    const BY_PATH: [i64; 44] = [
-        libc::SYS_open,
-        libc::SYS_openat,
-        libc::SYS_openat2,
-        libc::SYS_creat,
-        libc::SYS_stat,
-        libc::SYS_lstat,
-        libc::SYS_access,
-        libc::SYS_faccessat,
-        libc::SYS_faccessat2,
-        libc::SYS_chmod,
-        libc::SYS_fchmodat,
-        libc::SYS_chown,
-        libc::SYS_lchown,
-        libc::SYS_truncate,
-        libc::SYS_utime,
-        libc::SYS_utimes,
-        libc::SYS_chdir,
-        libc::SYS_execve,
-        libc::SYS_readlink,
-        libc::SYS_readlinkat,
-        libc::SYS_getxattr,
-        libc::SYS_lgetxattr,
-        libc::SYS_setxattr,
-        libc::SYS_lsetxattr,
-        libc::SYS_listxattr,
-        libc::SYS_llistxattr,
-        libc::SYS_removexattr,
-        libc::SYS_lremovexattr,
-        libc::SYS_link,
-        libc::SYS_linkat,
-        libc::SYS_rename,
-        libc::SYS_renameat2,
-        libc::SYS_unlink,
-        libc::SYS_unlinkat,
-        libc::SYS_rmdir,
-        libc::SYS_mkdir,
-        libc::SYS_mkdirat,
-        libc::SYS_mknod,
-        libc::SYS_mknodat,
-        libc::SYS_symlink,
-        libc::SYS_symlinkat,
-        libc::SYS_renameat,
-        libc::SYS_chroot,
-        libc::SYS_statfs,
-    ];
-    let mut words = line.split_whitespace();
-    let Some(number) = words.next().and_then(|word| word.parse().ok()) else { return false };
-    let mut argument = |at| {
-        let word = words.nth(at)?.strip_prefix("0x")?;
-        u64::from_str_radix(word, 16).ok()
-    };
-    let is_path = |flags: Option<u64>| flags.is_some_and(|f| f & libc::AT_EMPTY_PATH as u64 == 0);
-    match number {
-        libc::SYS_newfstatat => is_path(argument(3)),
-        libc::SYS_statx => is_path(argument(2)),
-        libc::SYS_fchownat | libc::SYS_execveat => is_path(argument(4)),
-        libc::SYS_utimensat => argument(1).is_some_and(|path| path != 0),
-        _ => BY_PATH.contains(&number),
-    }
 }
 
 fn file_capabilities(effective: u64) -> Capabilities {
@@ -523,29 +469,6 @@ mod tests {
     }
 
     #[test]
-    fn a_system_call_is_read_with_its_command() {
-        assert_eq!(system_call("72 0x3 0x25 0x7ffc 0x0 0x0 0x0 0x7ffc 0x7f1d\n"), Some((72, 0x25)));
-        assert_eq!(system_call("running\n"), None);
-        assert_eq!(system_call("-1 0x7ffc 0x7f1d\n").map(|(number, _)| number), Some(-1));
-    }
-
-    #[test]
-    fn a_path_is_told_from_a_descriptor() {
-        for (line, expected) in [
-            ("262 0xffffff9c 0x7ffc 0x7ffd 0x100 0x0 0x0 0x7ffc 0x7f1d\n", true),
-            ("262 0x3 0x7ffc 0x7ffd 0x1000 0x0 0x0 0x7ffc 0x7f1d\n", false),
-            ("332 0x3 0x7ffc 0x1000 0xfff 0x7ffd 0x0 0x7ffc 0x7f1d\n", false),
-            ("280 0x3 0x0 0x7ffd 0x0 0x0 0x0 0x7ffc 0x7f1d\n", false),
-            ("5 0x3 0x7ffd 0x0 0x0 0x0 0x0 0x7ffc 0x7f1d\n", false),
-            ("257 0xffffff9c 0x7ffc 0x0 0x0 0x0 0x0 0x7ffc 0x7f1d\n", true),
-            ("83 0x7ffc 0x1ff 0x0 0x0 0x0 0x0 0x7ffc 0x7f1d\n", true),
-            ("running\n", false),
-        ] {
-            assert_eq!(names_a_path(line), expected, "{line}");
-        }
-    }
-
-    #[test]
     fn the_lineage_goes_up_to_the_first_process() {
         let me = ProcessId::of(std::process::id()).unwrap();
         let lineage: Vec<_> = me.lineage().collect();
@@ -560,7 +483,15 @@ mod tests {
                     SigBlk:\t3\nSigIgn:\t4\nSigCgt:\t5\n";
         let Status { groups, umask, signals, .. } = Status::parse(text.as_bytes()).unwrap();
         assert_eq!((groups, umask), (vec![4, 5], 0o22));
-        let all = Signals { own: 1, shared: 2, blocked: 3, ignored: 4, caught: 5, is_over: true };
+        let all = Signals {
+            own: 1,
+            shared: 2,
+            blocked: 3,
+            ignored: 4,
+            caught: 5,
+            is_over: true,
+            is_stopped: false,
+        };
         assert_eq!(signals, all);
     }
 }

@@ -16,6 +16,8 @@ pub(super) struct Signals {
     pub(super) caught: u64,
     /// It has ended, and others of its process have not.
     pub(super) is_over: bool,
+    /// By a signal, not by a tracer.
+    pub(super) is_stopped: bool,
 }
 
 /// Signals whose default is not to end the process (signal(7)).
@@ -34,9 +36,10 @@ impl Asker {
     /// Whether a signal that the thread would act upon is pending, so that EINTR is a true answer.
     pub fn is_interrupted(self) -> bool {
         let Some((pid, signals)) = self.signals() else { return false };
-        let has_leader = pid != self.tid && signals.shared != 0;
-        let leader = has_leader.then(|| Self { tid: pid, ..self }.signals()).flatten();
-        signals.acting(leader.map(|(_, leader)| leader)) != 0
+        let leader = (pid != self.tid).then(|| Self { tid: pid, ..self }.signals()).flatten();
+        let leader = leader.map(|(_, leader)| leader);
+        // Who takes a signal that stops has all other threads stop, of which their masks show nothing (`do_signal_stop`).
+        leader.is_some_and(|leader| leader.is_stopped) || signals.acting(leader) != 0
     }
 
     /// Whether a signal that ends the process is pending: an operation that waits may end, nobody will

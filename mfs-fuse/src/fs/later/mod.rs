@@ -236,7 +236,7 @@ impl MountedFs {
     pub(super) fn attr_meanwhile(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
         let before = self.attr_before((node, home))?;
-        (!asker.only_looks()).then_some((Attr { ino, ..before }, Duration::ZERO))
+        (!asker.may_look()).then_some((Attr { ino, ..before }, Duration::ZERO))
     }
 
     /// The same for who does not let the kernel believe it. Its times and its size may be others by now.

@@ -1,0 +1,54 @@
+//! Callers of which `/proc` does not show what it shows of others.
+
+use mfs_tests::{Node, Setup};
+
+fn run(node: Node<'_>, program: &str) {
+    let python = ["python3", "-c", include_str!("callers.py"), program, "/mfs/n2/data"];
+    let status = node.command("timeout").args(["-s", "KILL", "60"]).args(python).status();
+    assert!(status.expect("mfs lab exec starts").success(), "on {}", node.name());
+}
+
+#[test]
+fn io_uring_sees_the_time_of_a_directory_in_which_a_file_is_made_later() {
+    run(Setup::nodes(2).mfs_only().up().node(1), "looks_by_ring");
+}
+
+#[test]
+fn a_process_stops_while_its_second_thread_waits_for_a_lock() {
+    Setup::nodes(2).up().nodes().for_each(|node| run(node, "stops_a_waiter"));
+}
+
+#[test]
+fn users_of_an_overlay_see_its_layers_with_their_rights() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run(
+        r#"cd /data && mkdir -p top/own top/emptied bottom/emptied && touch bottom/emptied/gone &&
+        python3 -c 'import os; os.setxattr("top/emptied", "trusted.overlay.opaque", b"y")' &&
+        echo mine >top/own/f && chown -R 1000 top/own && chmod -R go= top/own"#,
+    );
+    let user = |id: u32, line| format!("setpriv --reuid={id} --regid={id} --clear-groups {line}");
+    for node in cluster.nodes() {
+        node.run(
+            "cd /data && mkdir upper work all && mount -t overlay none all \
+             -o lowerdir=/mfs/n2/data/top:/mfs/n2/data/bottom,upperdir=upper,workdir=work",
+        );
+        assert_eq!(node.run(&user(1000, "cat /data/all/own/f")), "mine");
+        assert_eq!(node.run(&user(1000, "ls /data/all/emptied")), "");
+        node.run(&user(1000, "sh -c 'echo more >>/data/all/own/f'"));
+        assert_eq!(node.run("cat /data/upper/own/f"), "mine\nmore");
+        let refused = node.refused(&user(1001, "cat /data/all/own/f"));
+        assert!(refused.contains("Permission denied"), "{refused}");
+    }
+}
+
+/// access(2) is made as root in the thread of another user, too.
+#[test]
+fn root_without_capabilities_gains_none_by_passing_for_an_overlay() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run("install -m 600 -o 1000 /dev/null /data/f");
+    let ask = r#"python3 -c 'import os; os.seteuid(7); print(os.access("/mfs/n2/data/f", 4))'"#;
+    for node in cluster.nodes() {
+        assert_eq!(node.run(ask), "True");
+        assert_eq!(node.run(&format!("setpriv --bounding-set=-all,+setuid {ask}")), "False");
+    }
+}
