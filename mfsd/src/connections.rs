@@ -37,8 +37,7 @@ struct Inner {
 #[derive(Debug)]
 struct Open {
     node: Option<NodeId>,
-    /// A second descriptor of the socket, to shut it down from outside.
-    socket: OwnedFd,
+    socket: Arc<OwnedFd>,
 }
 
 /// The place of one connection; leaves the list when dropped.
@@ -46,6 +45,8 @@ struct Open {
 pub(crate) struct Admission {
     connections: Arc<Connections>,
     key: u64,
+    /// A second descriptor of the socket, to look at it and shut it down from outside.
+    pub(crate) socket: Arc<OwnedFd>,
     _counted: Held,
 }
 
@@ -75,7 +76,7 @@ impl Connections {
         node: Option<NodeId>,
         socket: &impl AsFd,
     ) -> Result<Admission, Crowded> {
-        let socket = socket.as_fd().try_clone_to_owned()?;
+        let socket = Arc::new(socket.as_fd().try_clone_to_owned()?);
         let mut inner = self.inner.lock();
         if inner.open.len() >= MAX_CONNECTIONS {
             return Err(Crowded::All);
@@ -90,10 +91,10 @@ impl Connections {
         }
         let key = inner.next;
         inner.next += 1;
-        inner.open.insert(key, Open { node, socket });
+        inner.open.insert(key, Open { node, socket: Arc::clone(&socket) });
         drop(inner);
         let _counted = metrics::SERVER_CONNECTIONS.hold();
-        Ok(Admission { connections: self.clone(), key, _counted })
+        Ok(Admission { connections: self.clone(), key, socket, _counted })
     }
 
     fn leave(&self, key: u64) {

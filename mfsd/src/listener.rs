@@ -7,6 +7,7 @@
 use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -62,7 +63,7 @@ pub(crate) struct PeerStream {
     connection: Connection,
     /// When a stranger's ends: there are few places for them.
     until: Option<Pin<Box<Sleep>>>,
-    _admission: Admission,
+    admission: Admission,
 }
 
 enum Stream {
@@ -245,7 +246,7 @@ impl Door {
         let peer = node.map(|node| Peer { node, origin: Origin::Remote, connection: number });
         let until = peer.is_none().then(|| Box::pin(tokio::time::sleep(STRANGER_TIMEOUT)));
         let (stream, connection) = (Stream::Tls(Box::new(tls)), Connection { peer, remote });
-        Ok(PeerStream { stream, connection, until, _admission: admission })
+        Ok(PeerStream { stream, connection, until, admission })
     }
 
     /// Believes what the peer says of itself, as `transport = "plaintext"` means. Nodes that were
@@ -264,7 +265,7 @@ impl Door {
         let peer = Some(Peer { node, origin: Origin::Remote, connection: number });
         let connection = Connection { peer, remote };
         let stream = Stream::Plain(stream);
-        Ok(PeerStream { stream, connection, until: None, _admission: admission })
+        Ok(PeerStream { stream, connection, until: None, admission })
     }
 }
 
@@ -274,6 +275,11 @@ impl PeerStream {
     /// What is known of it.
     pub(crate) const fn connection(&self) -> &Connection {
         &self.connection
+    }
+
+    /// Its socket, which stays open as long as this is kept.
+    pub(crate) fn socket(&self) -> Arc<OwnedFd> {
+        Arc::clone(&self.admission.socket)
     }
 }
 

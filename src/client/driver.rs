@@ -255,7 +255,6 @@ impl Driver {
                 let (ended, member) = (self.lane(lane).take(), self.member());
                 let has_moved =
                     ended.zip(member).is_some_and(|(old, new)| old.addresses != new.addresses);
-                let is_of_host = loss == Loss::Silent;
                 if loss.is_silence() && has_moved {
                     // Where it was says nothing of where it is.
                     loss = Loss::Ended("the node has moved to another address".to_owned());
@@ -263,11 +262,10 @@ impl Driver {
                 self.go_down(lane);
                 match lane {
                     Lane::Control => self.lose(now, &loss),
-                    // The host's silence concerns both connections; anything else only this one.
-                    Lane::Bulk if is_of_host => {
-                        self.cut(Lane::Control);
-                        self.lose(now, &loss);
+                    Lane::Bulk if self.cut_off.needs_drain() => {
+                        self.give_up_connections(now, "only a new stream drains the old ones");
                     }
+                    // TCP also gives up on a peer that takes nothing for a while. The other tells whether its host is gone.
                     Lane::Bulk => self.bulk_after = now + Duration::from_millis(200),
                 }
             }

@@ -19,7 +19,7 @@ use crate::eager;
 use crate::failpoint::{self, Point};
 use crate::membership::Member;
 use crate::net::connect::HANDSHAKE_TIMEOUT;
-use crate::net::{ConnectError, Connector, Fate, IoStream, Observed};
+use crate::net::{ConnectError, Connector, Fate, IoStream, Observed, keepalive};
 use crate::sync::Mutex;
 use crate::telemetry::metrics;
 use crate::types::{Epoch, ExportId, Incarnation, Leases, RequestId, SessionId, Verifier};
@@ -29,17 +29,12 @@ use crate::wire::{
     Welcome,
 };
 
-/// Between pings on a connection, and how long one may remain without an answer. It finds peers whose
-/// kernel acknowledges while mfsd stands still.
-const KEEPALIVE: Duration = Duration::from_secs(2);
-
 /// Why a connection ended at a fail point.
 const CUT: &str = "it was cut at a fail point";
 
-/// HTTP/2 settings, as measured for bulk data (design: frames of 1 MiB, windows of 4 and 8 MiB).
+/// HTTP/2 settings, as measured for bulk data (docs/PERFORMANCE.md, "On other links"). A connection has one stream.
 const MAX_FRAME: u32 = 1 << 20;
-const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u32 = 8 << 20;
+const WINDOW: u32 = 8 << 20;
 
 /// What a connection tells.
 #[derive(Debug)]
@@ -79,6 +74,7 @@ pub(super) struct OpenLane {
     reports: Reports,
     requests: mpsc::UnboundedSender<ClientMessage>,
     task: tokio::task::JoinHandle<()>,
+    fate: Fate,
 }
 
 // === impl Greeting ===
@@ -118,7 +114,7 @@ impl OpenLane {
     ) -> Self {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let lane = hello.purpose;
-        let told = reports.clone();
+        let (told, kept) = (reports.clone(), fate.clone());
         let addresses = member.addresses.clone();
         let task = tokio::spawn(async move {
             let report = |news| drop(told.send((lane, generation, news)));
@@ -127,13 +123,16 @@ impl OpenLane {
                 Ok((welcome, replies, _channel)) => {
                     let _held = metrics::CLIENT_CONNECTIONS.hold();
                     report(Told::Up(welcome));
+                    // Nothing comes over the other while a mebibyte goes out; it ends with this one.
+                    let _watch =
+                        (lane == Lane::Control).then(|| keepalive::watch(fate.clone(), || None));
                     listen(replies, report, &fate).await
                 }
                 Err(loss) => loss,
             };
             report(Told::Down(loss));
         });
-        Self { lane, generation, addresses, reports, requests, task }
+        Self { lane, generation, addresses, reports, requests, task, fate: kept }
     }
 
     /// Hands a message over to be sent. If the connection is over, its end is reported anyway.
@@ -170,6 +169,8 @@ impl OpenLane {
 impl Drop for OpenLane {
     fn drop(&mut self) {
         self.task.abort();
+        // HTTP/2 has tasks of its own, which would go on to send all that queues.
+        self.fate.cut();
     }
 }
 
@@ -231,11 +232,11 @@ async fn channel_over(stream: Box<dyn IoStream>) -> Result<Channel, Loss> {
     });
     Endpoint::from_static("http://node.mfs")
         .executor(eager::Executor)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_stream_window_size(WINDOW)
+        .initial_connection_window_size(WINDOW)
         .max_frame_size(MAX_FRAME)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
+        .http2_keep_alive_interval(keepalive::INTERVAL)
+        .keep_alive_timeout(keepalive::PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .connect_with_connector(connect)
         .await

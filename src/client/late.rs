@@ -130,6 +130,12 @@ impl CutOff {
         self.drain.map(|(id, _)| id)
     }
 
+    /// Whether anybody wants to know of one that no `Drain` has counted.
+    pub(super) fn needs_drain(&self) -> bool {
+        let counted = self.drain.map_or(0, |(_, before)| before);
+        self.tellers.iter().skip(counted).any(LateTeller::is_heard)
+    }
+
     pub(super) fn awaits(&self, reply: RequestId) -> bool {
         self.drain.is_some_and(|(id, _)| id == reply)
     }

@@ -7,6 +7,7 @@ pub mod connect;
 pub mod deadline;
 pub mod discovery;
 pub mod interfaces;
+pub mod keepalive;
 pub mod local;
 pub mod member;
 pub mod multicast;

@@ -1,4 +1,4 @@
-//! A stream that remembers how it broke.
+//! A stream that remembers how it broke, and can be cut from outside.
 //!
 //! The layers above (TLS, HTTP/2) turn an error of the connection into errors of their own, of which some
 //! do not name their cause. Whether the peer's host fell silent or its process ended decides what a
@@ -8,9 +8,10 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
 
 use crate::sync::Mutex;
 
@@ -21,8 +22,17 @@ pub struct Pulse(Arc<AtomicU64>);
 /// How a connection ended, as far as it is known; shared between the stream and whoever asks.
 #[derive(Debug, Clone, Default)]
 pub struct Fate {
-    error: Arc<Mutex<Option<io::ErrorKind>>>,
+    state: Arc<Mutex<State>>,
     pulse: Pulse,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    error: Option<io::ErrorKind>,
+    heard: Option<Instant>,
+    is_cut: bool,
+    /// Of the one task that reads and writes the stream.
+    waker: Option<Waker>,
 }
 
 /// A stream whose errors are noted in a [`Fate`].
@@ -46,14 +56,28 @@ impl Pulse {
 impl Fate {
     /// Of a connection that is up, and that shares a pulse with others to the same peer.
     pub fn new(pulse: Pulse) -> Self {
-        Self { error: Arc::default(), pulse }
+        Self { pulse, ..Self::default() }
+    }
+
+    /// When bytes last came over it.
+    pub fn heard(&self) -> Option<Instant> {
+        self.state.lock().heard
+    }
+
+    /// From now on the stream fails where it would wait.
+    pub fn cut(&self) {
+        let mut state = self.state.lock();
+        state.is_cut = true;
+        let waker = state.waker.take();
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
     }
 
     /// Whether it broke because the peer's host did not answer any more: TCP gave up on it, or there is
     /// no way to it. False if it was closed, or is up.
     pub fn is_silence(&self) -> bool {
         matches!(
-            *self.error.lock(),
+            self.state.lock().error,
             Some(
                 io::ErrorKind::TimedOut
                     | io::ErrorKind::HostUnreachable
@@ -66,13 +90,24 @@ impl Fate {
     /// Whether it broke because TLS was broken off: behind the handshake, that is how a peer refuses a
     /// client's certificate.
     pub fn is_refusal(&self) -> bool {
-        *self.error.lock() == Some(io::ErrorKind::InvalidData)
+        self.state.lock().error == Some(io::ErrorKind::InvalidData)
     }
 
-    fn note<T>(&self, result: &Poll<io::Result<T>>) {
-        if let Poll::Ready(Err(error)) = result {
-            self.error.lock().get_or_insert(error.kind());
+    fn note<T>(&self, context: &Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        match &result {
+            Poll::Ready(Ok(_)) => {}
+            Poll::Ready(Err(error)) => {
+                self.state.lock().error.get_or_insert(error.kind());
+            }
+            Poll::Pending => {
+                let (mut state, waker) = (self.state.lock(), context.waker());
+                if state.is_cut {
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+                }
+                state.waker.get_or_insert_with(|| waker.clone()).clone_from(waker);
+            }
         }
+        result
     }
 }
 
@@ -93,11 +128,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let result = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.fate.note(&result);
         if buffer.filled().len() > before {
             self.fate.pulse.0.fetch_add(1, Ordering::Relaxed);
+            self.fate.state.lock().heard = Some(Instant::now());
         }
-        result
+        self.fate.note(context, result)
     }
 }
 
@@ -108,8 +143,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.stream).poll_write(context, buffer);
-        self.fate.note(&result);
-        result
+        self.fate.note(context, result)
     }
 
     fn poll_write_vectored(
@@ -118,8 +152,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.stream).poll_write_vectored(context, buffers);
-        self.fate.note(&result);
-        result
+        self.fate.note(context, result)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -128,8 +161,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let result = Pin::new(&mut self.stream).poll_flush(context);
-        self.fate.note(&result);
-        result
+        self.fate.note(context, result)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -170,6 +202,16 @@ mod tests {
             assert!(stream.read_u8().await.is_err());
             assert_eq!(fate.is_silence(), silence, "{kind}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_cut_ends_who_waits() {
+        let ((near, _far), fate) = (tokio::io::duplex(1), Fate::default());
+        let mut near = Observed::new(near, fate.clone());
+        let writing = tokio::spawn(async move { near.write_all(b"late").await });
+        tokio::task::yield_now().await;
+        fate.cut();
+        assert_eq!(writing.await.unwrap().unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
     }
 
     #[tokio::test]

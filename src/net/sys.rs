@@ -1,9 +1,10 @@
-//! System calls of this layer: the list of network interfaces.
+//! System calls of this layer: the list of network interfaces, and the state of a TCP connection.
 #![allow(unsafe_code)]
 
 use std::ffi::CStr;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 use super::interfaces::Interface;
 
@@ -60,4 +61,16 @@ pub(super) fn interfaces() -> io::Result<Vec<Interface>> {
         });
     }
     Ok(found)
+}
+
+/// TCP_INFO of tcp(7). What an older kernel does not tell is 0.
+pub(super) fn tcp_info(socket: BorrowedFd<'_>) -> io::Result<libc::tcp_info> {
+    // SAFETY: it consists of integers, for which zeros are values.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let mut length = libc::socklen_t::try_from(size_of_val(&info)).map_err(io::Error::other)?;
+    let (socket, place) = (socket.as_raw_fd(), (&raw mut info).cast());
+    // SAFETY: the call writes `length` bytes at most to `info`, which has so many, and keeps neither pointer.
+    let result =
+        unsafe { libc::getsockopt(socket, libc::SOL_TCP, libc::TCP_INFO, place, &raw mut length) };
+    if result == 0 { Ok(info) } else { Err(io::Error::last_os_error()) }
 }

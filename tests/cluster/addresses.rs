@@ -161,3 +161,19 @@ fn nodes_without_a_family_in_common_are_told_so() {
     }
     assert!(!n2.run("mfs nodes").contains("cannot be reached"), "n2 reaches both");
 }
+
+/// As that of Docker's bridge. Who dials it finds his own mfsd, whose certificate is not the peer's.
+#[test]
+fn an_address_that_all_nodes_have_is_not_dialled() {
+    let cluster =
+        with_addresses(&[&["10.61.0.1/16", "172.17.0.1/16"], &["10.61.0.2/16", "172.17.0.1/16"]]);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run(&format!("mfs join {}", invitation(&n1.run("mfs init --trust-root"))));
+    all_read_all(&cluster);
+    eventually("n1 hears of both", Duration::from_secs(60), || {
+        seen(n1, "n2")["addresses"][1] == "172.17.0.1:7230"
+    });
+    n2.kill_daemon();
+    let waited = n1.try_run("timeout 2 mkdir /mfs/n2/data/d");
+    assert_eq!(waited.status.code(), Some(124), "a restart is waited for: {}", waited.stderr);
+}

@@ -27,7 +27,7 @@ use super::{State, home, images, preflight};
 use crate::node::Node;
 
 /// How long after the end of the stream to a node nothing of the job can run there any more, if its mfsd runs at all:
-/// that asks every 2 s whether the connection lives and waits 2 s for the answer (`node::KEEPALIVE`), then lets the job
+/// that asks every 2 s whether the connection lives and waits 2 s for the answer (`mfs::net::keepalive`), then lets the job
 /// run for 4 s without its home (`session::BRIEF`), then its keepers kill within 5 s (mfs-init). And the homes of
 /// files end the sessions of a node that is gone 14 s after its last word, its locks with them: 4 s as above, and
 /// the term of a lease.

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use mfs::eager;
+use mfs::net::{Fate, Observed, keepalive, tcp};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,10 +21,6 @@ use tower::ServiceExt;
 use super::parts::FILES;
 use super::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 use crate::listener::PeerStream;
-
-/// How often a silent connection is asked whether it lives, and how long the answer may take. Who is on the same machine need
-/// not prove that: the kernel closes its socket when it does not, and a command that was stopped (ctrl-Z) cannot answer.
-const KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// Runs the streams of one connection: eagerly as long as all of them are of the file service.
 #[derive(Debug, Clone, Default)]
@@ -44,8 +40,13 @@ pub(super) async fn serve(
     }
 }
 
+/// Serves one as long as its peer shows that it lives. Who comes by the local socket need not: the kernel closes that when he
+/// does not, and a command that was stopped (ctrl-Z) cannot answer.
 async fn serve_connection(stream: PeerStream, routes: Routes, stop: CancellationToken) {
     let (known, streams) = (stream.connection().clone(), Streams::default());
+    let (socket, fate) = (stream.socket(), Fate::default());
+    let _watch = keepalive::watch(fate.clone(), move || tcp::queue_moved(&socket));
+    let stream = Observed::new(stream, fate);
     let mut settings = http2::Builder::new(streams.clone());
     settings
         .timer(TokioTimer::new())
@@ -53,8 +54,8 @@ async fn serve_connection(stream: PeerStream, routes: Routes, stop: Cancellation
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_concurrent_streams(None)
-        .keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE);
+        .keep_alive_interval(keepalive::INTERVAL)
+        .keep_alive_timeout(keepalive::PING_TIMEOUT);
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         streams.note(request.uri().path());
         request.extensions_mut().insert(known.clone());

@@ -89,10 +89,10 @@ const JOBS: &str = "jobs";
 const MAX_FRAME: u32 = 1 << 20;
 
 /// Window of one stream, bytes.
-const STREAM_WINDOW: u32 = 4 << 20;
+const STREAM_WINDOW: u32 = 8 << 20;
 
 /// Window of one connection, bytes.
-const CONNECTION_WINDOW: u32 = 8 << 20;
+const CONNECTION_WINDOW: u32 = 12 << 20;
 
 /// A server for the local socket.
 pub(crate) fn server() -> Server {

@@ -1,7 +1,7 @@
 //! Callers come, and give up; the node goes away.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::nature::{self, Class};
 use super::opens::OpenState;
@@ -11,6 +11,9 @@ use crate::client::Answered;
 use crate::net::Deadline;
 use crate::types::op::{Flush, Operation, Outcome};
 use crate::types::{Caller, Errno, RequestId};
+
+/// Requests that are made within this time may be answered in any order; and one that is answered in it has kept nobody waiting.
+const TOGETHER: Duration = Duration::from_secs(1);
 
 // === impl Session ===
 
@@ -30,7 +33,7 @@ impl Session {
             Ask::Root => Class::Control,
         };
         let mut item = Item::new(ask, caller, class, Role::Call { patience });
-        item.may_insist = may_insist;
+        (item.may_insist, item.asked) = (may_insist, self.boot);
         self.requests.queue(id, item);
         // A lock may be waited for as long as its caller likes: its time runs from the sending on.
         if let (Some(patience), false) = (patience, class == Class::LockWait) {
@@ -92,6 +95,22 @@ impl Session {
                 self.cancel_wait(id, out);
             } else {
                 self.settle_given_up(id);
+            }
+        }
+    }
+
+    /// A request has succeeded. If it carried data, the time of those behind it begins anew: on a slow link the mebibytes that
+    /// are asked for together take longer than anybody would wait for one. What is asked later prolongs nothing.
+    pub(super) fn move_up(&mut self, now: Instant, id: RequestId) {
+        let is_bulk = |item: &&Item| item.class.lane() == Lane::Bulk;
+        let asked = self.requests.get(id).filter(is_bulk).map(|item| item.asked);
+        let Some(asked) = asked.filter(|asked| *asked + TOGETHER <= self.boot) else { return };
+        for id in self.requests.ids() {
+            if let Some(item) = self.requests.get(id).filter(is_bulk)
+                && let Role::Call { patience: Some(patience) } = item.role
+                && asked <= item.asked + TOGETHER
+            {
+                self.requests.set_deadline(id, Deadline::after(now, patience));
             }
         }
     }

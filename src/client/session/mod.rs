@@ -53,8 +53,8 @@ pub const LOCK_WAIT: Duration = Duration::from_secs(10);
 const CROWDED_LOCK_WAIT: Duration = Duration::from_millis(500);
 
 /// How long the server may take to open one file again, or to give one lock back. Nothing else goes on
-/// meanwhile, so one file that hangs must not hold up the rest for ever.
-pub const RECLAIM_PATIENCE: Duration = Duration::from_secs(20);
+/// meanwhile, so one file that hangs must not hold up the rest for ever. Longer than it takes to revoke a lease.
+pub const RECLAIM_PATIENCE: Duration = Duration::from_secs(28);
 
 /// How long the server is asked to wait for a lock that is taken again in a new session. While mfsd was
 /// away nothing held it, so that a process of its node which only tried it (`flock -n`) may have it for a
@@ -193,7 +193,7 @@ pub struct Session {
     released: Released,
     /// Time since the machine was booted, of this step: the clock of leases.
     boot: Duration,
-    /// When something was last sent.
+    /// When something was last sent over the control connection.
     last_sent: Duration,
     /// Renewals that are not answered, and when they were sent.
     renewals: HashMap<RequestId, Duration>,
@@ -269,7 +269,7 @@ impl Session {
             Event::Insists(id, insists) => self.decide(id, insists, &mut out),
             Event::Up(lane, welcome) => self.up(now, lane, welcome, &mut out),
             Event::Down(lane) => self.down(lane),
-            Event::Reply(reply) => self.reply(reply, &mut out),
+            Event::Reply(reply) => self.reply(now, reply, &mut out),
             Event::Renew => self.renew(&mut out),
             Event::Away(errno) => self.go_away(errno, &mut out),
             Event::Back => self.away = None,

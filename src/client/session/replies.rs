@@ -1,5 +1,7 @@
 //! Replies: what they mean for the session, and what the caller is told.
 
+use std::time::Instant;
+
 use super::nature;
 use super::requests::Role;
 use super::{Action, Ask, Lane, Note, Session};
@@ -11,7 +13,7 @@ use crate::wire::{Failure, ProtocolCode, Refusal, Reply};
 // === impl Session ===
 
 impl Session {
-    pub(super) fn reply(&mut self, reply: Reply, out: &mut Vec<Action>) {
+    pub(super) fn reply(&mut self, now: Instant, reply: Reply, out: &mut Vec<Action>) {
         self.check_verifier(reply.verifier, out);
         // Unknown: the request was settled when its connection broke. Queued: likewise.
         let Some(sent) = self.requests.get(reply.id).and_then(|item| item.sent) else {
@@ -32,6 +34,9 @@ impl Session {
             Err(Failure::File(errno)) => Err(errno),
             Err(Failure::Protocol(refusal)) => return self.refused(id, refusal, out),
         };
+        if result.is_ok() {
+            self.move_up(now, id);
+        }
         let answered = Answered { leases, changed, ..Answered::without(result) };
         self.settle(id, answered, out);
     }

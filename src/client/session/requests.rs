@@ -59,6 +59,8 @@ pub(super) struct Item {
     pub(super) reopened: bool,
     /// Its caller has yet to say whether it waits for ever.
     pub(super) may_insist: bool,
+    /// When its caller asked, by the clock of [`Sent::at`].
+    pub(super) asked: Duration,
     deadline: Deadline,
 }
 
@@ -106,6 +108,7 @@ impl Item {
             released: Vec::new(),
             reopened: false,
             may_insist: false,
+            asked: Duration::ZERO,
             deadline: Deadline::NEVER,
         }
     }

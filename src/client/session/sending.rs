@@ -7,7 +7,7 @@ use super::nature::{self, Class};
 use super::opens::OpenState;
 use super::requests::{Role, Sent};
 use super::{
-    Action, Ask, CROWDED_LOCK_WAIT, LOCK_WAIT, RECLAIM_PATIENCE, RELOCK_WAIT, Session, State,
+    Action, Ask, CROWDED_LOCK_WAIT, LOCK_WAIT, Lane, RECLAIM_PATIENCE, RELOCK_WAIT, Session, State,
 };
 use crate::client::Answered;
 use crate::net::Deadline;
@@ -112,8 +112,11 @@ impl Session {
         again: bool,
         out: &mut Vec<Action>,
     ) {
-        self.last_sent = self.boot;
         if let Some(item) = self.requests.get_mut(id) {
+            // Behind other data the answer may take longer than a term, and then extends nothing.
+            if item.class.lane() == Lane::Control {
+                self.last_sent = self.boot;
+            }
             item.released = self.released.take();
         }
         let Some(item) = self.requests.get(id) else { return };

@@ -3,5 +3,6 @@
 mod model;
 mod random;
 mod renewal;
+mod slow_link;
 mod stories;
 mod undoing;

@@ -30,7 +30,7 @@ fn open(number: u64, flags: OpenFlags) -> Open {
     Open { file, open, access: Access::ReadWrite, flags, proof: None }
 }
 
-fn write(number: u64) -> Write {
+pub(super) fn write(number: u64) -> Write {
     let open = OpenId::new(number).expect("not 0");
     Write::new(open, 0, Bytes::from_static(b"x"))
 }
