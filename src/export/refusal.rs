@@ -11,7 +11,7 @@ use crate::clock::since_boot;
 use crate::types::Errno;
 
 /// How long an open is tried: longer than it takes to revoke a lease.
-const LONGEST: Duration = Duration::from_secs(20);
+const LONGEST: Duration = Duration::from_secs(28);
 
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(2);

@@ -161,7 +161,7 @@ impl<T: Tree> FilesService<T> {
         }));
         let dispatch = Arc::downgrade(&service.dispatch);
         // Who does not return a lease is cut off, and may use it until its term is over.
-        let longest = lease_term + limits.patience + Duration::from_secs(1);
+        let longest = lease_term + terms.longest_patience() + Duration::from_secs(1);
         let wake = Box::new(move |files: &[_]| {
             if let Some(dispatch) = dispatch.upgrade() {
                 dispatch.coherence.writer_waits(files);
@@ -257,8 +257,7 @@ impl<T: Tree> FilesService<T> {
             for session in self.sessions.end(session) {
                 tracing::warn!(
                     peer = %session.owner.node.short(),
-                    "a mount of this peer did not give back leases within {} s: its session is ended",
-                    self.settings.limits.patience.as_secs()
+                    "a mount of this peer did not give back leases in time: its session is ended"
                 );
                 self.lapse(&session);
             }

@@ -24,7 +24,7 @@ pub(crate) struct Limits {
     pub(crate) lock_wait: Duration,
     /// Longest wait for the greeting of a stream.
     pub(crate) greeting: Duration,
-    /// Longest wait for leases that a session was asked for.
+    /// Longest wait for leases that a session was asked for, unless it carries data.
     pub(crate) patience: Duration,
     /// Files on which one session holds leases.
     pub(crate) leased_files: usize,

@@ -12,6 +12,7 @@ use mfs::wire::{
     Undecodable, features,
 };
 use mfs_proto::v1;
+use mfs_proto::v1::request::Body;
 use tokio::sync::Semaphore;
 
 use super::draining::StreamHold;
@@ -162,7 +163,13 @@ impl<T: Tree> Conversation<T> {
         let id = RequestId::new(message.request_id);
         let coherence = &self.service.dispatch.coherence;
         if session.remembers.load(Ordering::Acquire) {
-            coherence.heard(session.id);
+            match message.body {
+                // Small files go whole with their opens and creations.
+                Some(Body::Read(_) | Body::Write(_) | Body::Open(_) | Body::Create(_)) => {
+                    coherence.carried(session.id);
+                }
+                _ => coherence.heard(session.id),
+            }
         }
         match ClientMessage::try_from(message) {
             Ok(ClientMessage::Request(request)) => self.begin(session, permits, request).await,

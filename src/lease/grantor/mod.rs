@@ -62,6 +62,8 @@ pub enum Event {
     Attached(SessionId),
     /// Something was received from a session that may be answered.
     Heard(SessionId),
+    /// The same, and it reads or writes file data.
+    Carried(SessionId),
     /// A session returns leases that a recall asked for; any other return is ignored, as a newer grant may
     /// be under way to it. With 0, of its own motion: then it is asked for them.
     Returned(SessionId, RecallId, Vec<Touch>),
@@ -173,6 +175,16 @@ struct FileState {
     turns: VecDeque<ChangeId>,
 }
 
+// === impl Terms ===
+
+impl Terms {
+    /// The patience with a session that has read or written data within a term: before a lease is returned, what was written
+    /// under it must have come and what is read must have gone, over whatever link. With a term it is less than callers wait.
+    pub const fn longest_patience(&self) -> Duration {
+        self.patience.saturating_mul(4)
+    }
+}
+
 // === impl Grantor ===
 
 impl Grantor {
@@ -196,6 +208,7 @@ impl Grantor {
         match event {
             Event::Attached(session) => self.attach(now, session, &mut out),
             Event::Heard(session) => self.hear(now, session),
+            Event::Carried(session) => self.carry(now, session),
             Event::Returned(session, 0, touches) => self.ask(now, session, &touches, &mut out),
             Event::Returned(session, recall, touches) => {
                 self.take_back(session, recall, &touches, &mut out);

@@ -15,6 +15,8 @@ const LASTING: Leases = Leases::HANDLE.union(Leases::WRITE_BEHIND);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct SessionState {
     heard: Duration,
+    /// Until when data that it has asked for or is sending may be under way.
+    carries_until: Duration,
     /// The server ended it, or it did not answer: it holds what it holds until its term is over.
     cut: bool,
     files: BTreeMap<InodeNo, Since>,
@@ -50,6 +52,7 @@ impl SessionState {
     fn new(now: Duration) -> Self {
         Self {
             heard: now,
+            carries_until: Duration::ZERO,
             cut: false,
             files: BTreeMap::new(),
             recalled: BTreeMap::new(),
@@ -194,6 +197,12 @@ impl Grantor {
         }
     }
 
+    pub(super) fn carry(&mut self, now: Duration, session: SessionId) {
+        if let Some(state) = self.sessions.get_mut(&session) {
+            (state.heard, state.carries_until) = (now, now + self.terms.term);
+        }
+    }
+
     pub(super) fn cut(&mut self, session: SessionId) {
         let Some(state) = self.sessions.get_mut(&session) else { return };
         state.cut = true;
@@ -334,9 +343,10 @@ impl Grantor {
     /// Cuts off who goes on talking but does not return what it was asked for. Who is silent lapses anyway,
     /// not later, and may keep its opens.
     pub(super) fn lose_patience(&mut self, now: Duration, out: &mut Vec<Action>) {
-        let patience = self.terms.patience;
+        let (patience, longest) = (self.terms.patience, self.terms.longest_patience());
         for (session, state) in &mut self.sessions {
-            let oldest = state.asked.values().next().map(|(since, _)| *since + patience);
+            let end = |since| state.carries_until.clamp(since + patience, since + longest);
+            let oldest = state.asked.values().next().map(|(since, _)| end(*since));
             if !state.cut && oldest.is_some_and(|end| now >= end && state.heard >= end) {
                 state.cut = true;
                 out.push(Action::Cut(*session));

@@ -113,6 +113,21 @@ fn who_is_silent_lapses_and_who_talks_without_answering_is_cut() {
 }
 
 #[test]
+fn who_carries_data_has_longer_to_answer_but_not_for_ever() {
+    for (carries_until, cut_at) in [(0, 1 + 5), (3, 3 + TERM.as_secs()), (60, 1 + 4 * 5)] {
+        let mut grantor = grantor(None);
+        assert!(grant(&mut grantor, 0, 1, (ino(1), A)));
+        grantor.step(at(1), change(7, 2, &[(ino(1), A)]));
+        let is_cut = |now: &u64| {
+            let word = if *now <= carries_until { Event::Carried } else { Event::Heard };
+            grantor.step(at(*now), word(session(1)));
+            grantor.step(at(*now), Event::Tick) == [Action::Cut(session(1))]
+        };
+        assert_eq!((1..60).find(is_cut), Some(cut_at));
+    }
+}
+
+#[test]
 fn a_greeting_frees_what_its_client_forgot() {
     let mut grantor = grantor(None);
     assert!(grant(&mut grantor, 0, 1, (ino(1), A)));

@@ -46,8 +46,7 @@ use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::{self, since_boot};
 use mfs::procfs;
 use mfs::sync::{Mutex, RwLock};
-use mfs::telemetry::metrics::MOUNT_CACHE_BYTES;
-use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
+use mfs::telemetry::metrics::{MOUNT_CACHE_BYTES, MOUNT_RECALLS_STALLED};
 use mfs::types::{InodeNo, Leases, NodeId};
 use mfs::wire::{Leased, MAX_LEASED, Recall, features};
 

@@ -31,6 +31,7 @@ use super::sweep::Sweep;
 use super::walk::Walk;
 use crate::fs::ahead::Missed;
 use crate::fs::pages::Pages;
+use crate::fs::write_behind::Window;
 
 /// Most own changes of which nobody knows whether they were made, before nothing is remembered any more
 /// in a session.
@@ -52,8 +53,8 @@ pub struct NodeCache {
     pub(super) content_bytes: AtomicUsize,
     /// How many bytes may be kept of one file.
     pub(super) room: AtomicUsize,
-    /// How many bytes that programs have written there are yet to go home.
-    pub(in crate::fs) kept_back: AtomicUsize,
+    /// What programs have written there and is yet to go home.
+    pub(in crate::fs) window: Window,
     /// The kernel, which is told what it may not believe any more.
     pub(super) kernel: Arc<Pages>,
 }

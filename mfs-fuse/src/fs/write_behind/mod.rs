@@ -21,6 +21,7 @@ mod seeking;
 mod seen;
 mod sending;
 mod set;
+mod window;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -43,6 +44,7 @@ use self::locks::Locks;
 use self::parts::{PART, Parts};
 use self::seen::Seen;
 pub(super) use self::set::{foreseen, may_wait};
+pub(super) use self::window::Window;
 use super::MountedFs;
 use super::cache::{Changing, NodeCache};
 use super::handle_map::{Fh, Handle};
@@ -231,7 +233,9 @@ impl WriteBehind {
         let mut files = self.files.lock();
         let due: Vec<_> = files.iter().filter(|(_, f)| is_due(f)).map(|(key, _)| *key).collect();
         let idle = files.iter_mut().filter(|(_, file)| {
-            file.leased && file.batch.is_none() && now.saturating_sub(file.used) >= IDLE
+            let is_old = file.leased && now.saturating_sub(file.used) >= IDLE;
+            // What is under way may take longer than its home would wait for the lease.
+            is_old && file.batch.is_none() && file.turn.try_lock().is_ok()
         });
         let idle = idle.map(|(key, file)| {
             file.used = now; // the home asks for it soon
@@ -266,7 +270,7 @@ impl WriteBehind {
         let now = since_boot();
         let mut files = self.files.lock();
         let Some(file) = files.get_mut(&key).filter(|file| file.leased) else { return false };
-        let (all, of_home) = (&self.bytes, &cache.kept_back);
+        let (all, of_home) = (&self.bytes, &cache.window.kept);
         if data.len() > PART
             || !has_room(all.load(Ordering::Relaxed), of_home.load(Ordering::Relaxed), data.len())
             || !cache.is_valid(now)
@@ -277,7 +281,7 @@ impl WriteBehind {
         let seen_at = file.seen.as_ref().map(Seen::age);
         let begin = || Batch { seen_at, ..Batch::begin(now, key, handle, cache) };
         let batch = file.batch.get_or_insert_with(begin);
-        let must_wait = || file.turn.try_lock().is_err();
+        let must_wait = || file.turn.try_lock().is_err() && cache.window.is_open(now);
         if !HomeOpen::is_same_of(&batch.handle, handle) || !batch.parts.add(offset, data, must_wait)
         {
             return false;

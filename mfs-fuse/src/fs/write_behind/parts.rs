@@ -9,8 +9,8 @@ use mfs::types::op::{MAX_IO, MAX_PIECES, Piece};
 /// Most bytes of one part.
 pub(super) const PART: usize = 1 << 20;
 
-/// Most parts. A recall waits for these, and for as many that are under way.
-const MOST: usize = 4;
+/// Most parts. A recall waits for these, and for as many that are under way (`window`).
+pub(super) const MOST: usize = 12;
 
 /// The parts, in the order in which they were written.
 #[derive(Debug, Default)]
@@ -106,11 +106,11 @@ mod tests {
         let (mut parts, data) = (Parts::default(), vec![7; PART]);
         assert!(parts.add(0, &data, || false));
         assert!(!parts.add(STEP, &data, || false));
-        let added = (1..9).take_while(|part| parts.add(part * STEP, &data, || true)).count();
+        let added = (1..99).take_while(|part| parts.add(part * STEP, &data, || true)).count();
         assert_eq!(added, MOST - 1);
         assert_eq!((parts.bytes(), parts.end()), (MOST * PART, MOST as u64 * STEP));
         let offsets: Vec<_> = parts.into_pieces().iter().map(|part| part[0].offset).collect();
-        assert_eq!(offsets, [0, STEP, 2 * STEP, 3 * STEP]);
+        assert_eq!(offsets, (0..MOST as u64).map(|part| part * STEP).collect::<Vec<_>>());
     }
 
     #[test]

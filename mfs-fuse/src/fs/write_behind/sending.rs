@@ -43,7 +43,7 @@ impl MountedFs {
     ) -> Result<op::Written, Errno> {
         let Batch { handle, parts, last, set, is_awaited, returning, own, .. } = batch;
         let (home, bytes) = (self.cache.node(key.0), parts.bytes());
-        let _on_the_way = OnTheWay { bytes, of_all: &self.cache.behind.bytes, home };
+        let on_the_way = OnTheWay { bytes, of_all: &self.cache.behind.bytes, home };
         let open = handle.as_open().ok_or(Errno::BadF)?;
         let nobody = Asker::on_behalf_of(open.caller());
         // What is written behind is open at its home. Nothing may be written, but something set.
@@ -63,9 +63,14 @@ impl MountedFs {
         parts.push(rest);
         // After what waits for the home to be back, or that would undo it. What is set cannot wait there.
         let waits = self.backlog.has(key) && (!sets || self.settle_file(key).await.is_err());
+        let began = since_boot();
         let answers =
             if waits { Vec::new() } else { write_all(open, nobody, leading, closing).await };
         let (results, answer) = sum_up(answers, parts.len());
+        if answer.result.is_ok() && sync.is_none() {
+            let now = since_boot();
+            on_the_way.home.window.note(now, bytes, now.saturating_sub(began));
+        }
         if let Some(returning) = returning {
             returning.end(since_boot(), &answer);
         }
@@ -95,7 +100,7 @@ impl MountedFs {
 impl Drop for OnTheWay<'_> {
     fn drop(&mut self) {
         self.of_all.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.home.kept_back.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.home.window.kept.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

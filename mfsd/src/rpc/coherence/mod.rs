@@ -214,6 +214,11 @@ impl Coherence {
         self.step(Event::Heard(session));
     }
 
+    /// The same, and it reads or writes file data.
+    pub(super) fn carried(&self, session: SessionId) {
+        self.step(Event::Carried(session));
+    }
+
     /// A session gives leases back.
     pub(super) fn returned(&self, session: SessionId, lease: ReturnLease) {
         m::SERVER_LEASES_RETURNED.add(lease.files.len() as u64);
@@ -368,6 +373,7 @@ impl Inner {
             | Event::Extend { .. }
             | Event::Done(_)
             | Event::Heard(_)
+            | Event::Carried(_)
             | Event::Greeted(_) => Some(Vec::new()),
             Event::Returned(_, _, files) => Some(files.iter().map(|(ino, _)| *ino).collect()),
             Event::Noticed(files) | Event::Told(_, files) => {
