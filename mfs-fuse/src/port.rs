@@ -160,6 +160,7 @@ impl Port {
         AttrReply<R>: Reply<(Attr, Duration)> + Reply<Attr>,
     {
         let reply = self.attr_reply(reply);
+        self.fs.outdate_own_look(asker, ino);
         if let Some(fh) = open.filter(|fh| self.fs.reads_old(*fh)) {
             return self.answer("getattr", reply, move |fs| async move {
                 fs.unless_missed(asker, ino, fs.getattr_to_read(asker, ino, fh).await)

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use fuser::{Session, SessionACL};
 use mfs::types::{FileName, InodeNo, OpenFlags};
-use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::fs::{Advice, AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 
@@ -171,9 +171,14 @@ impl PageCache for KernelPages {
         self.own.look(ino).inspect_err(failed).ok()
     }
 
-    fn read_ahead(&self, ino: InodeNo, ranges: &[Range<u64>], opens: &mut (dyn FnMut(u32) + Send)) {
-        if let Err(error) = self.own.read_ahead(ino, ranges, opens) {
-            tracing::debug!(%ino, %error, "the kernel does not read ahead");
+    fn advise(
+        &self,
+        ino: InodeNo,
+        advice: (Advice, &[Range<u64>]),
+        opens: &mut (dyn FnMut(u32) + Send),
+    ) {
+        if let Err(error) = self.own.advise(ino, advice, opens) {
+            tracing::debug!(%ino, %error, "the kernel takes no advice");
         }
     }
 

@@ -25,6 +25,7 @@ mod lapses;
 mod large_writes;
 mod late_answers;
 mod later;
+mod links;
 mod made_later;
 mod mapped;
 mod mounting;

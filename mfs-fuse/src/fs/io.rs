@@ -296,6 +296,7 @@ impl MountedFs {
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
         if way.pages {
+            self.write_rest((fh, open), offset.saturating_add(data.len() as u64)).await;
             return self.write_back(asker, &handle, offset, &data).await;
         }
         open.writer.store(asker.tid, Relaxed);

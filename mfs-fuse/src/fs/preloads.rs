@@ -4,11 +4,14 @@
 //! as a program does, and has the kernel read ahead. That open stands for the program's: its READs are served as those of the
 //! program are, with its rights and under its leases. The kernel releases it when the last of them is answered.
 //!
+//! By such an open the kernel is also told to write back pages that are being dropped.
+//!
 //! Not FUSE_NOTIFY_STORE: that waits for pages which wait for a recall, and overwrites what was stored through a mapping.
 //!
 //! Lock order: `Preloads::inner` is a leaf.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +21,12 @@ use mfs::failpoint::{self, Point};
 use mfs::lease::Stamp;
 use mfs::sync::Mutex;
 use mfs::types::InodeNo;
+use rustix::fs::Advice;
 use tokio::sync::OnceCell;
 
 use super::cache::Fetch;
 use super::handle_map::{Fh, OpenFile};
+use super::pages::PAGE;
 use super::process::Asker;
 use super::{Keeps, MountedFs, Opened};
 
@@ -48,6 +53,7 @@ struct Inner {
 struct Preload {
     /// The program's open.
     reader: Fh,
+    /// None if it is to write back.
     fetches: Vec<Fetch>,
     /// What has come of them, by where they begin.
     stretches: HashMap<u64, Arc<Stretch>>,
@@ -64,15 +70,45 @@ impl MountedFs {
     /// To be awaited while a reading of that open is unanswered: a file that the mount has open keeps it from being unmounted.
     pub(super) async fn preload(
         self: &Arc<Self>,
+        open: (InodeNo, Fh),
+        fetches: Vec<Fetch>,
+    ) -> Vec<Fetch> {
+        let ranges = fetches.iter().map(|fetch| fetch.range.clone()).collect();
+        self.advise(open, (Advice::WillNeed, ranges), fetches).await
+    }
+
+    /// Has the kernel begin to write back all pages after those of a WRITE, which end at `end`, if it is dropping many that were
+    /// changed: by itself it takes a round trip for each (fs/fuse/file.c, `fuse_launder_folio`).
+    ///
+    /// To be awaited while that WRITE is unanswered, or the dropping would stay ahead, with the lock of each next page.
+    pub(super) async fn write_rest(self: &Arc<Self>, (fh, open): (Fh, &OpenFile), end: u64) {
+        const LAST: u64 = i64::MAX.cast_unsigned();
+        if self.cache.pages.launder((open.node, open.home)) {
+            let rest = end.min(LAST).next_multiple_of(PAGE as u64).min(LAST)..LAST;
+            self.advise((open.ino, fh), (Advice::DontNeed, vec![rest]), Vec::new()).await;
+        }
+    }
+
+    /// The kernel asks for attributes. If that is for the open of `write_rest` it is to drop the answer, as it does when it
+    /// was told to ask again: for a new time of modification it would drop the pages itself, and wait for that WRITE.
+    pub fn outdate_own_look(&self, asker: Asker, ino: InodeNo) {
+        let writes = |preload: &Preload| preload.fetches.is_empty();
+        if self.preloads.inner.lock().opening.get(&asker.tid).is_some_and(writes) {
+            self.cache.pages.ask_again_now(&[ino]);
+        }
+    }
+
+    async fn advise(
+        self: &Arc<Self>,
         (ino, reader): (InodeNo, Fh),
+        (advice, ranges): (Advice, Vec<Range<u64>>),
         fetches: Vec<Fetch>,
     ) -> Vec<Fetch> {
         let fs = Arc::clone(self);
         let telling = tokio::task::spawn_blocking(move || {
-            let ranges: Vec<_> = fetches.iter().map(|fetch| fetch.range.clone()).collect();
             let (mut left, mut opener) =
                 (Some(Preload { reader, fetches, stretches: HashMap::new() }), 0);
-            fs.cache.pages.read_ahead(ino, &ranges, &mut |tid| {
+            fs.cache.pages.advise(ino, (advice, &ranges), &mut |tid| {
                 opener = tid;
                 fs.preloads.inner.lock().opening.extend(left.take().map(|preload| (tid, preload)));
             });

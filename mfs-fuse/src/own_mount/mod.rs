@@ -1,4 +1,4 @@
-//! `OwnMount`, the mount as its own user: has the kernel see how long a file is, which it refuses to load beyond (SIGBUS), read ahead in it, or list a directory.
+//! `OwnMount`, the mount as its own user: has the kernel see how long a file is, which it refuses to load beyond (SIGBUS), read ahead in it, write it back, or list a directory.
 //!
 //! The kernel takes a length from the answer to a question of its own only. FUSE_NOTIFY_STORE would raise it, too,
 //! but puts bytes into a page that may have been changed meanwhile. So the file is looked at as by any program:
@@ -81,21 +81,21 @@ impl OwnMount {
         self.open_as(ino, OFlags::PATH)
     }
 
-    /// Has the kernel begin to read these bytes of a file into its cache. `opens` is told before which thread is going to open it.
+    /// Advises the kernel of these bytes of a file. `opens` is told before which thread is going to open it.
     ///
     /// # Errors
     /// Those of [`Self::open`], of beginning a thread, and of posix_fadvise(2).
-    pub(crate) fn read_ahead(
+    pub(crate) fn advise(
         &self,
         ino: InodeNo,
-        ranges: &[Range<u64>],
+        (advice, ranges): (Advice, &[Range<u64>]),
         opens: &mut (dyn FnMut(u32) + Send),
     ) -> io::Result<()> {
         apart(opens, || {
             let file = self.open_as(ino, OFlags::RDONLY | OFlags::NONBLOCK)?;
             for range in ranges {
                 let length = NonZeroU64::new(range.end - range.start);
-                rustix::fs::fadvise(&file, range.start, length, Advice::WillNeed)?;
+                rustix::fs::fadvise(&file, range.start, length, advice)?;
             }
             Ok(())
         })

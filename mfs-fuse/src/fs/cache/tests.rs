@@ -413,7 +413,13 @@ impl PageCache for Kernel {
 
     fn list(&self, _: InodeNo, _: &mut (dyn FnMut(u32) + Send)) {}
 
-    fn read_ahead(&self, _: InodeNo, _: &[std::ops::Range<u64>], _: &mut (dyn FnMut(u32) + Send)) {}
+    fn advise(
+        &self,
+        _: InodeNo,
+        _: (rustix::fs::Advice, &[std::ops::Range<u64>]),
+        _: &mut (dyn FnMut(u32) + Send),
+    ) {
+    }
 
     fn see_length(&self, _: InodeNo) -> Option<u64> {
         None

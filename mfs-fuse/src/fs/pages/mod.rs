@@ -34,6 +34,7 @@ use mfs::failpoint::{self, Point};
 use mfs::sync::Mutex;
 use mfs::types::op::ReadData;
 use mfs::types::{DataVersion, FileName, InodeNo, Leases, NodeId};
+use rustix::fs::Advice;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 pub use self::base::{PAGE, Stored};
@@ -64,9 +65,9 @@ pub trait PageCache: Send + Sync + std::fmt::Debug {
     /// way.
     fn drop_pages(&self, ino: InodeNo, from: u64, length: u64);
 
-    /// Has the kernel begin to read these bytes of a file, which is opened for that by the thread that `opens` is told of. Blocks
+    /// posix_fadvise(2) for these bytes of a file, which is opened for that by the thread that `opens` is told of. Blocks
     /// until that is answered.
-    fn read_ahead(&self, ino: InodeNo, ranges: &[Range], opens: &mut (dyn FnMut(u32) + Send));
+    fn advise(&self, ino: InodeNo, advice: (Advice, &[Range]), opens: &mut (dyn FnMut(u32) + Send));
 
     /// Has the kernel list a directory, which is opened in the same way. Blocks until it is at its end.
     fn list(&self, ino: InodeNo, opens: &mut (dyn FnMut(u32) + Send));
@@ -356,6 +357,11 @@ impl Pages {
             Some(file) => file.stored(offset, data),
             None => vec![Stored { piece: 0..data.len(), known: None }],
         }
+    }
+
+    /// The kernel writes back some of a file. Whether it is to be told now to write back the rest together.
+    pub fn launder(&self, key: Key) -> bool {
+        self.files.lock().get_mut(&key).is_some_and(FilePages::launder)
     }
 
     /// A write of this client has made this version, and nobody else any since its lease; `known` went with it.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::types::{FileName, InodeNo};
+use rustix::fs::Advice;
 
 use super::expiry::Expiry;
 use super::file::Range;
@@ -111,10 +112,15 @@ impl Pages {
         });
     }
 
-    /// See [`PageCache::read_ahead`](super::PageCache::read_ahead).
-    pub fn read_ahead(&self, ino: InodeNo, ranges: &[Range], opens: &mut (dyn FnMut(u32) + Send)) {
+    /// See [`PageCache::advise`](super::PageCache::advise).
+    pub fn advise(
+        &self,
+        ino: InodeNo,
+        advice: (Advice, &[Range]),
+        opens: &mut (dyn FnMut(u32) + Send),
+    ) {
         if let Some(kernel) = self.kernel.get() {
-            kernel.read_ahead(ino, ranges, opens);
+            kernel.advise(ino, advice, opens);
         }
     }
 

@@ -46,6 +46,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// So many calls pass unused pages by before those go: who reads or writes only a header is about to map the file.
 const PASSES: u8 = 4;
 
+/// So many pages are written back singly before the rest goes together, which costs about as much as they.
+const LAUNDERED: u8 = 8;
+
 /// One file.
 #[derive(Debug)]
 pub(super) struct FilePages {
@@ -67,6 +70,8 @@ pub(super) struct FilePages {
     writes: usize,
     /// Calls that have passed them by since it was opened last, while nobody used them.
     passes: u8,
+    /// What was written back since all of it began to be dropped.
+    laundered: u8,
     /// The last READ that was under way during one, and may have brought what was there before it.
     crossed: FillNo,
     /// READs under way, as they were numbered.
@@ -164,6 +169,7 @@ impl Default for FilePages {
             opens: 0,
             writes: 0,
             passes: 0,
+            laundered: 0,
             crossed: 0,
             fills: BTreeSet::new(),
             last_fill: 0,
@@ -382,6 +388,12 @@ impl FilePages {
         self.passes == PASSES
     }
 
+    /// Some of it is written back. Whether many changed pages are being dropped; says so once.
+    pub(super) fn launder(&mut self) -> bool {
+        self.laundered = self.laundered.saturating_add(1);
+        self.laundered == LAUNDERED && self.phase == Phase::Dropping
+    }
+
     /// A write is done.
     pub(super) const fn end_write(&mut self) {
         self.writes = self.writes.saturating_sub(1);
@@ -466,7 +478,7 @@ impl FilePages {
                 if !self.recalls.is_empty() && kept_for < LEAST {
                     return Step::Sleep(LEAST - kept_for);
                 }
-                self.phase = Phase::Dropping;
+                (self.phase, self.laundered) = (Phase::Dropping, 0);
                 // One range beside it would be a second one, for which nothing waits.
                 self.dropping = std::mem::take(&mut self.stale);
                 Step::Drop(self.numbers.clone(), vec![WHOLE])

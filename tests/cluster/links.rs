@@ -1,0 +1,70 @@
+//! Links on which a mebibyte takes seconds: a distant node, or one server for a thousand clients.
+
+use std::time::Duration;
+
+use mfs_tests::{Cluster, Setup, eventually};
+
+/// Nodes of which the first has a link of so many megabits a second and a round trip of 20 ms.
+fn linked(setup: Setup, megabits: &str) -> Cluster {
+    let cluster = setup.up();
+    let link = ["-c", include_str!("../../scripts/bench/link.py"), megabits, "20", "0"];
+    let made = cluster.node(1).command("python3").args(link).status();
+    assert!(made.expect("mfs lab exec starts").success(), "the kernel needs CONFIG_TUN");
+    eventually("n2 is reached over it", Duration::from_secs(60), || {
+        cluster.node(1).try_run("ls /mfs/n2/data").status.success()
+    });
+    cluster
+}
+
+fn assert_recalls_answered(cluster: &Cluster) {
+    assert_eq!(cluster.node(2).daemon_figures()["mfs_server_recalls_unanswered_total"], 0);
+}
+
+#[test]
+fn a_message_may_take_longer_than_a_ping() {
+    let cluster = linked(Setup::nodes(2), "1.5");
+    cluster.node(2).run("head -c 1M /dev/urandom >/data/f");
+    cluster.node(1).run("cd /mfs/n2/data && timeout 90 dd if=f of=g bs=1M iflag=direct");
+    cluster.node(2).run("cmp /data/f /data/g");
+}
+
+#[test]
+fn readings_that_queue_for_longer_than_the_timeout_succeed() {
+    let cluster = linked(Setup::nodes(2).mounted("timeo=6"), "16");
+    cluster.node(2).run("truncate -s 24M /data/f");
+    let read = "dd if=/mfs/n2/data/f of=/dev/null bs=1M count=1 iflag=direct skip={}";
+    cluster.node(1).run(&format!("seq 0 23 | xargs -P 24 -I {{}} {read}"));
+    let abandoned = &cluster.node(1).mount_figures()["mfs_client_requests_abandoned_total"];
+    assert_eq!(abandoned["Read"].as_u64().unwrap_or(0), 0);
+}
+
+#[test]
+fn a_recall_waits_for_stores_that_take_long_to_come_home() {
+    let cluster = linked(Setup::nodes(3), "16");
+    cluster.node(2).run("truncate -s 14M /data/f");
+    let program = "import mmap, os, sys
+pages = mmap.mmap(os.open('/mfs/n2/data/f', os.O_RDWR), 0)
+pages[:] = pages[:].replace(bytes(1), b'x')
+print('begun', flush=True); sys.stdin.readline()";
+    cluster.node(1).run_paused(program, &[], || {
+        assert_eq!(cluster.node(3).run("tr -cd x </mfs/n2/data/f | wc -c"), (14 << 20).to_string());
+    });
+    assert_recalls_answered(&cluster);
+    let writes = &cluster.node(1).mount_figures()["mfs_client_requests_sent_total"]["Write"];
+    assert!(writes.as_u64().expect("a number") < 100, "{writes} for 3,584 pages");
+}
+
+#[test]
+fn little_is_kept_back_for_a_slow_home() {
+    let cluster = linked(Setup::nodes(2), "8");
+    let program = "import os, sys
+f = os.open('/mfs/n2/data/f', os.O_WRONLY | os.O_CREAT)
+for _ in range(9): os.write(f, bytes(1 << 20))
+print('begun', flush=True); sys.stdin.readline()";
+    cluster.node(1).run_paused(program, &[], || {
+        let come = cluster.node(2).path("/data/f").metadata().expect("it is there").len();
+        assert!(come >= 7 << 20, "{come} bytes");
+        assert_eq!(cluster.node(2).run("wc -c </data/f"), (9 << 20).to_string());
+    });
+    assert_recalls_answered(&cluster);
+}
