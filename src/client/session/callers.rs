@@ -104,7 +104,10 @@ impl Session {
     pub(super) fn move_up(&mut self, now: Instant, id: RequestId) {
         let is_bulk = |item: &&Item| item.class.lane() == Lane::Bulk;
         let asked = self.requests.get(id).filter(is_bulk).map(|item| item.asked);
-        let Some(asked) = asked.filter(|asked| *asked + TOGETHER <= self.boot) else { return };
+        // Not for each answer: thousands of pages may queue.
+        let is_due = |asked: &Duration| self.moved_up.max(*asked) + TOGETHER <= self.boot;
+        let Some(asked) = asked.filter(is_due) else { return };
+        self.moved_up = self.boot;
         for id in self.requests.ids() {
             if let Some(item) = self.requests.get(id).filter(is_bulk)
                 && let Role::Call { patience: Some(patience) } = item.role

@@ -195,6 +195,8 @@ pub struct Session {
     boot: Duration,
     /// When something was last sent over the control connection.
     last_sent: Duration,
+    /// When the deadlines of requests with data were last prolonged.
+    moved_up: Duration,
     /// Renewals that are not answered, and when they were sent.
     renewals: HashMap<RequestId, Duration>,
 }
@@ -255,6 +257,7 @@ impl Session {
             released: Released::default(),
             boot: Duration::ZERO,
             last_sent: Duration::ZERO,
+            moved_up: Duration::ZERO,
             renewals: HashMap::new(),
         }
     }

@@ -23,6 +23,17 @@ fn nobody_times_out_in_a_queue_that_moves() {
 }
 
 #[test]
+fn the_queue_is_not_gone_through_for_each_answer() {
+    let mut world = opened(OpenFlags::empty());
+    let [.., last] = [(); 3].map(|()| world.submit(write(1)));
+    answer_slowly(&mut world);
+    let deadline = world.now + PATIENCE;
+    world.now += PATIENCE / 1_000;
+    assert!(world.serve(Lane::Bulk) && world.hear(Lane::Bulk) && world.session.has(last));
+    assert_eq!(world.session.next_deadline(), Some(deadline));
+}
+
+#[test]
 fn what_overtakes_a_request_does_not_prolong_it() {
     let mut world = opened(OpenFlags::empty());
     let stuck = world.submit(write(1));
