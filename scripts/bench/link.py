@@ -71,12 +71,12 @@ def carry(near, far, rate, delay, loss):
 def main(megabits, milliseconds, percent):
     rate = megabits * 1e6 / 8
     near, far = tap("near", rate), tap("far", rate)
+    # A wire does not wait for a processor.
+    os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     move_address()
     if os.fork() == 0:
         os.setsid()
         os.closerange(0, 3)
-        # A wire does not wait for a processor.
-        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
         carry(near, far, rate, milliseconds / 2e3, percent / 100)
 
 

@@ -1,7 +1,6 @@
 //! What a line of `/proc/TID/syscall` says. `compat` must know each call that this file names.
 
-/// fchmodat2, and setxattrat to removexattrat.
-const FCHMODAT2: i64 = 452;
+/// setxattrat to removexattrat.
 const FIRST_XATTRAT: i64 = 463;
 const LAST_XATTRAT: i64 = 466;
 
@@ -78,7 +77,7 @@ pub(super) fn names_a_path(line: &str) -> bool {
     };
     let is_path = |flags: Option<u64>| flags.is_some_and(|f| f & libc::AT_EMPTY_PATH as u64 == 0);
     match number {
-        libc::SYS_newfstatat | FCHMODAT2 => is_path(argument(3)),
+        libc::SYS_newfstatat | libc::SYS_fchmodat2 => is_path(argument(3)),
         libc::SYS_statx | FIRST_XATTRAT..=LAST_XATTRAT => is_path(argument(2)),
         libc::SYS_fchownat | libc::SYS_execveat => is_path(argument(4)),
         libc::SYS_utimensat => argument(1).is_some_and(|path| path != 0),
