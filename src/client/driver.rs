@@ -356,7 +356,9 @@ impl Driver {
         if self.session.wants_bulk() && self.bulk.is_none() && self.session.is_up(Lane::Control) {
             if self.bulk_after <= now { self.connect(Lane::Bulk) } else { also(self.bulk_after) }
         }
-        if let Some(due) = self.session.renewal_due().filter(|_| self.leases.is_holding()) {
+        // Its answers to renewals tell a node that syncs from one that hangs.
+        let renews = self.leases.is_holding() || self.session.awaits_answer();
+        if let Some(due) = self.session.renewal_due().filter(|_| renews) {
             let left = due.saturating_sub(clock::since_boot());
             if left.is_zero() {
                 self.step(Event::Renew);

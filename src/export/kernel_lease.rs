@@ -11,9 +11,11 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
+
+use rustix::fs::Stat;
 
 use super::breaks::Breaks;
 use super::fd_budget::{FdBudget, FdSlot};
@@ -21,7 +23,7 @@ use super::local_use::LocalUse;
 use super::open_file::{Body, OpenFile};
 use super::sys::{self, FileLease};
 use super::tree::Tree;
-use super::{Export, local_use};
+use super::{Export, Pool, local_use};
 use crate::sync::Mutex;
 use crate::types::{FileId, InodeNo};
 
@@ -60,7 +62,7 @@ pub struct KernelLease {
 /// For so many files that are being written there are leases left at least, if an eighth of all is enough for that.
 const FEWEST_WRITTEN: usize = 128;
 
-/// Blocks of 512 bytes from which on freeing them is left to a thread of its own: 16 MiB.
+/// Blocks of 512 bytes from which on freeing them is left to another thread: 16 MiB.
 const MANY_BLOCKS: i64 = 32 << 10;
 
 /// For how many seconds the kernel lets who wants to write wait for a lease (proc_sys_fs(5)); 0: as long as it takes.
@@ -222,9 +224,12 @@ impl Drop for KernelLease {
 
 /// With the last descriptor of a removed file all its blocks go, and who gives a lease back has others to answer.
 fn close(fd: OwnedFd) {
-    if rustix::fs::fstat(&fd).is_ok_and(|stat| stat.st_nlink == 0 && stat.st_blocks > MANY_BLOCKS) {
-        // Without a thread it is closed here.
-        let _ = std::thread::Builder::new().name("mfs-closing".to_owned()).spawn(move || drop(fd));
+    static CLOSERS: LazyLock<Pool> = LazyLock::new(|| Pool::new(4));
+    // In a frozen file system even the smallest waits, and with a thread of the runtime all connections would.
+    let may_wait = tokio::runtime::Handle::try_current().is_err();
+    let is_soon = |stat: Stat| stat.st_nlink > 0 || (may_wait && stat.st_blocks <= MANY_BLOCKS);
+    if !rustix::fs::fstat(&fd).is_ok_and(is_soon) {
+        CLOSERS.submit(move || drop(fd));
     }
 }
 

@@ -6,6 +6,7 @@
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::fs::{FileType, RawDir, SeekFrom};
@@ -17,7 +18,7 @@ use super::numbers::Identity;
 use super::open_file::{Body, OpenFile};
 use super::sys;
 use super::tree::{Found, Node, Tree};
-use crate::clock::unix_seconds;
+use crate::clock::{since_boot, unix_seconds};
 use crate::types::op::{DirEntry, Listing, ReadDir};
 use crate::types::{AccessMode, Attr, Caller, Errno, FileKind, FileName};
 
@@ -29,6 +30,9 @@ const LONGEST_ENTRY: usize = 280;
 
 /// Bytes after which a listing ends, so that it fits in a message (2 MiB) with the longest names too.
 const LARGEST: usize = 1 << 20;
+
+/// Time after which it ends: each entry may take a seek of the disk, and a thousand of those more than its caller waits.
+const LONGEST: Duration = Duration::from_secs(2);
 
 /// An entry as the directory has it.
 struct RawEntry {
@@ -88,10 +92,10 @@ impl OpenFile {
     ) -> Result<Listing, Errno> {
         let tree = &self.0.tree;
         let mut entries = Vec::with_capacity(raw.len());
-        let mut bytes = 0;
+        let (mut bytes, until) = (0, since_boot() + LONGEST);
         let suspects = (!attributes).then(|| tree.hidden.suspects(&directory.stat));
         for entry in raw {
-            if bytes > LARGEST {
+            if bytes > LARGEST || (!entries.is_empty() && since_boot() > until) {
                 return Ok(Listing { entries, end: false });
             }
             if tree.hides(directory, &entry.name) {

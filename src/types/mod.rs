@@ -14,6 +14,7 @@ mod ids;
 mod listing;
 mod lock;
 mod name;
+mod nature;
 mod node;
 pub mod op;
 mod permissions;

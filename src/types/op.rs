@@ -517,50 +517,6 @@ impl Operation {
     pub fn index(&self) -> usize {
         Self::NAMES.iter().position(|name| *name == self.name()).unwrap_or_default()
     }
-
-    /// Whether a second execution could do harm or give another answer, so that the server must
-    /// remember the reply (the session's reply cache).
-    pub const fn is_once_only(&self) -> bool {
-        match self {
-            Self::MakeNode(_)
-            | Self::MakeDir(_)
-            | Self::MakeSymlink(_)
-            | Self::Link(_)
-            | Self::Unlink(_)
-            | Self::RemoveDir(_)
-            | Self::Rename(_)
-            | Self::Create(_)
-            | Self::SetAttributes(_)
-            | Self::Write(_)
-            | Self::SetXattr(_)
-            | Self::RemoveXattr(_)
-            | Self::Fallocate(_)
-            | Self::CopyRange(_)
-            | Self::SetLock(_) => true,
-            Self::Lookup(_)
-            | Self::GetAttr(_)
-            | Self::ReadLink(_)
-            | Self::Open(_)
-            | Self::Read(_)
-            | Self::Flush(_)
-            | Self::Release(_)
-            | Self::Sync(_)
-            | Self::SyncDir(_)
-            | Self::NoteAccess(_)
-            | Self::ReadDir(_)
-            | Self::StatFsOf(_)
-            | Self::CheckAccess(_)
-            | Self::GetXattr(_)
-            | Self::ListXattr(_)
-            | Self::Seek(_)
-            | Self::GetLock(_) => false,
-        }
-    }
-
-    /// Whether it carries file data, and so as a rule goes over a connection where no small request waits for it.
-    pub const fn is_bulk(&self) -> bool {
-        matches!(self, Self::Read(_) | Self::Write(_) | Self::CopyRange(_))
-    }
 }
 
 impl ReadDir {

@@ -346,8 +346,11 @@ impl MountedFs {
         let mut after = listed.fetched.as_ref().and_then(Fetched::last).unwrap_or(0);
         let mut stretch = self.ask_for(open, asker, after, Detail::Attributes).await?;
         for left in (0..entries.div_ceil(LISTING_STRETCH)).rev() {
-            let going_on =
-                stretch.1.result.as_ref().ok().filter(|listing| !listing.end && left > 0);
+            // One that its home has cut short has taken seconds, for which somebody waits who wants one name.
+            let is_full =
+                |listing: &&op::Listing| listing.entries.len() > LISTING_STRETCH as usize / 2;
+            let listing = stretch.1.result.as_ref().ok().filter(is_full);
+            let going_on = listing.filter(|listing| !listing.end && left > 0);
             let Some(next) = going_on.and_then(|listing| Some(listing.entries.last()?.cookie))
             else {
                 break;

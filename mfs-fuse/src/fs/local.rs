@@ -421,6 +421,7 @@ impl Local {
 
     async fn execute(&self, caller: &Caller, operation: Operation) -> Result<Outcome, Errno> {
         MOUNT_DIRECT_OPERATIONS.count(&operation);
+        let syncs = operation.syncs();
         let (export, opens, caller) = (self.export.clone(), self.opens.clone(), caller.clone());
         let execute = move || {
             let open = match &operation {
@@ -431,7 +432,9 @@ impl Local {
             };
             Ok((export.execute(&caller, operation, &*opens)?, Unclaimed { opens, open }))
         };
-        let (outcome, mut unclaimed) = self.in_time(self.run(execute)).await?;
+        let work = self.run(execute);
+        // A sync takes as long as it would without the mount.
+        let (outcome, mut unclaimed) = if syncs { work.await } else { self.in_time(work).await }?;
         unclaimed.open.take();
         Ok(outcome)
     }

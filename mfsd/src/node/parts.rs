@@ -112,7 +112,8 @@ pub(super) fn files(
         writers: Some(runtime.join(crate::rpc::WRITERS)),
         runtime: Some(runtime.to_owned()),
     };
-    let tree = ExportTree::new(export, Pool::new(Pool::USUAL_THREADS), DESCRIPTORS_PER_PEER);
+    // Half of them are never taken by changes (`rpc::lane`).
+    let tree = ExportTree::new(export, Pool::new(2 * Pool::USUAL_THREADS), DESCRIPTORS_PER_PEER);
     let names = node.clone();
     let trust = move |peer: &_| node.upgrade().is_some_and(|node| node.trusts_root_of(peer));
     let files = FilesService::new(settings, tree, Box::new(trust));

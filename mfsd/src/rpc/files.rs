@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mfs::clock;
 use mfs::consent::Consent;
-use mfs::export::Delegation;
+use mfs::export::{Delegation, Pool};
 use mfs::lease::Terms;
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics as m;
@@ -26,6 +26,7 @@ use super::coherence::Coherence;
 use super::dispatch::{Dispatch, NamesOf};
 use super::instance::Instance;
 use super::intents::Intents;
+use super::lane::Lane;
 use super::ledger::{self, Ledger};
 use super::limits::Limits;
 use super::lock_waiters::LockWaiters;
@@ -147,6 +148,7 @@ impl<T: Tree> FilesService<T> {
                 once: Once::new(intents),
                 lines: Default::default(),
                 batches: Default::default(),
+                changes: Lane::new(Pool::USUAL_THREADS),
                 parting: Mutex::default(),
                 names: OnceLock::new(),
                 sweeping: AtomicBool::new(false),

@@ -2,6 +2,9 @@
 //!
 //! The threads are few, and operations may take long: a slow disk, another's kernel lease. A peer that
 //! has many under way must not keep the others' from beginning; its own wait their turn here.
+//!
+//! Changes and syncs have lanes of their own, which lead into one for all peers that is narrower than the pool. They all stand still
+//! while a file system is frozen or its disk is behind, and those who only look or read go on.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -28,6 +31,22 @@ pub(super) struct Lane(Arc<Mutex<Inner>>);
 struct Inner {
     free: usize,
     waiting: VecDeque<Job>,
+}
+
+/// Those of the threads that a lane leads to.
+pub(super) struct Narrowed<T>(pub(super) Lane, pub(super) Arc<T>);
+
+// === impl Narrowed ===
+
+impl<T: Threads> Threads for Narrowed<T> {
+    fn spawn(&self, job: Job) {
+        self.0.submit(job, &self.1);
+    }
+
+    /// The calling job has a place in the lane, and is about to hand it on.
+    fn requeue(&self, job: Job) {
+        self.0.0.lock().waiting.push_back(job);
+    }
 }
 
 // === impl Lane ===
@@ -110,5 +129,22 @@ mod tests {
             drop((open, done));
             assert_eq!(order.iter().collect::<String>(), "abXcde");
         }
+    }
+
+    #[test]
+    fn lanes_that_lead_into_a_narrow_one_leave_threads_and_get_through() {
+        let pool = Arc::new(Pool::new(2));
+        let narrowed = Arc::new(Narrowed(Lane::new(1), Arc::clone(&pool)));
+        let (done, ended) = mpsc::sync_channel(0);
+        for lane in [Lane::new(2), Lane::new(2)] {
+            for done in vec![done.clone(); 5] {
+                lane.submit(Box::new(move || done.send(()).unwrap()), &narrowed);
+            }
+        }
+        let (looked, look) = mpsc::channel();
+        pool.submit(move || looked.send(()).unwrap());
+        look.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+        drop(done);
+        assert_eq!(ended.iter().count(), 10);
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Limits {
     pub(crate) in_flight: usize,
     /// Bytes that the requests of one peer in flight may hold, their answers included.
     pub(crate) in_flight_bytes: usize,
-    /// Operations of one peer that run at a time; there are 64 threads for all peers.
+    /// Changes of one peer that run at a time, and as many other operations (`lane`).
     pub(crate) running: usize,
     /// Longest wait for a lock; the client asks again.
     pub(crate) lock_wait: Duration,

@@ -38,8 +38,10 @@ pub(super) struct Share {
     pub(super) opens: Arc<Semaphore>,
     /// Units of [`Share::UNIT`] bytes that its requests in flight may still hold.
     pub(super) bytes: Arc<Semaphore>,
-    /// Its part of the threads.
+    /// Its part of the threads, for what only looks or reads.
     pub(super) lane: Lane,
+    /// The same for changes and syncs.
+    pub(super) changes: Lane,
 }
 
 /// One session. Its tables are independent: none is locked while another is.
@@ -84,6 +86,7 @@ impl Share {
             opens: Arc::new(Semaphore::new(limits.opens)),
             bytes: Arc::new(Semaphore::new(limits.in_flight_bytes / Self::UNIT)),
             lane: Lane::new(limits.running),
+            changes: Lane::new(limits.running),
         }
     }
 }

@@ -118,6 +118,16 @@ impl Session {
         }
     }
 
+    /// How much longer a request is waited for whose time is over. That of a sync runs from the node's last word: a disk may need
+    /// minutes for what its kernel has gathered, and programs take a failed fsync(2) for lost data.
+    pub(super) fn reprieve(&self, id: RequestId) -> Option<Duration> {
+        let item = self.requests.get(id)?;
+        let Role::Call { patience: Some(patience) } = item.role else { return None };
+        let syncs = matches!(&item.ask, Ask::Operation(operation) if operation.syncs());
+        let left = (self.last_heard + patience).saturating_sub(self.boot);
+        (syncs && self.is_up(item.class.lane()) && !left.is_zero()).then_some(left)
+    }
+
     /// A request was not answered in time.
     pub(super) fn time_out(&mut self, id: RequestId, out: &mut Vec<Action>) {
         match self.requests.get(id).map(|item| item.role) {

@@ -39,6 +39,7 @@ use self::released::Released;
 use self::requests::Requests;
 use self::slots::Slots;
 use crate::client::Answered;
+use crate::net::Deadline;
 use crate::types::op::{Operation, Outcome};
 use crate::types::{Caller, Epoch, Errno, OpenId, RequestId, SessionId, Verifier};
 use crate::wire::{Refusal, Reply, Request, Welcome, features};
@@ -193,8 +194,10 @@ pub struct Session {
     released: Released,
     /// Time since the machine was booted, of this step: the clock of leases.
     boot: Duration,
-    /// When something was last sent over the control connection.
+    /// When something was last sent over the control connection that puts a renewal off.
     last_sent: Duration,
+    /// When the last reply came.
+    last_heard: Duration,
     /// When the deadlines of requests with data were last prolonged.
     moved_up: Duration,
     /// Renewals that are not answered, and when they were sent.
@@ -257,6 +260,7 @@ impl Session {
             released: Released::default(),
             boot: Duration::ZERO,
             last_sent: Duration::ZERO,
+            last_heard: Duration::ZERO,
             moved_up: Duration::ZERO,
             renewals: HashMap::new(),
         }
@@ -279,7 +283,10 @@ impl Session {
             Event::Tick => {}
         }
         while let Some(id) = self.requests.take_overdue(now) {
-            self.time_out(id, &mut out);
+            match self.reprieve(id) {
+                Some(left) => self.requests.set_deadline(id, Deadline::after(now, left)),
+                None => self.time_out(id, &mut out),
+            }
         }
         self.release_overdue(now);
         self.pump(now, &mut out);

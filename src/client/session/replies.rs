@@ -14,6 +14,7 @@ use crate::wire::{Failure, ProtocolCode, Refusal, Reply};
 
 impl Session {
     pub(super) fn reply(&mut self, now: Instant, reply: Reply, out: &mut Vec<Action>) {
+        self.last_heard = self.boot;
         self.check_verifier(reply.verifier, out);
         // Unknown: the request was settled when its connection broke. Queued: likewise.
         let Some(sent) = self.requests.get(reply.id).and_then(|item| item.sent) else {

@@ -113,8 +113,9 @@ impl Session {
         out: &mut Vec<Action>,
     ) {
         if let Some(item) = self.requests.get_mut(id) {
-            // Behind other data the answer may take longer than a term, and then extends nothing.
-            if item.class.lane() == Lane::Control {
+            // Behind other data the answer may take longer than a term, and then extends nothing. Nor do requests that all wait
+            // for a disk.
+            if item.class.lane() == Lane::Control && self.last_heard >= self.last_sent {
                 self.last_sent = self.boot;
             }
             item.released = self.released.take();
@@ -126,6 +127,7 @@ impl Session {
             (Class::LockWait, _) if is_crowded(Class::LockWait) => Some(CROWDED_LOCK_WAIT),
             (Class::LockWait, _) => Some(LOCK_WAIT),
             (Class::Reclaim, Operation::SetLock(_)) => Some(RELOCK_WAIT),
+            (_, Operation::Sync(_) | Operation::SyncDir(_)) => None,
             _ => item.deadline().remaining(now),
         };
         let session = self.welcome().map(|welcome| welcome.session);

@@ -64,6 +64,8 @@ pub enum Event {
     Heard(SessionId),
     /// The same, and it reads or writes file data.
     Carried(SessionId),
+    /// The server itself holds up what a session must do before it returns a lease: the patience with it begins anew.
+    Excused(SessionId),
     /// A session returns leases that a recall asked for; any other return is ignored, as a newer grant may
     /// be under way to it. With 0, of its own motion: then it is asked for them.
     Returned(SessionId, RecallId, Vec<Touch>),
@@ -209,6 +211,7 @@ impl Grantor {
             Event::Attached(session) => self.attach(now, session, &mut out),
             Event::Heard(session) => self.hear(now, session),
             Event::Carried(session) => self.carry(now, session),
+            Event::Excused(session) => self.excuse(now, session),
             Event::Returned(session, 0, touches) => self.ask(now, session, &touches, &mut out),
             Event::Returned(session, recall, touches) => {
                 self.take_back(session, recall, &touches, &mut out);
@@ -316,6 +319,15 @@ impl Grantor {
             Some((*id, change.session(), *leases, change.is_admitted()))
         };
         changing.filter_map(described).collect()
+    }
+
+    /// The changes that are being made for sessions which are asked for anything. Looks at all changes if there is such a session.
+    pub fn changes_of_asked(&self) -> impl Iterator<Item = (ChangeId, SessionId)> {
+        let all = self.sessions.values().any(SessionState::is_asked).then_some(&self.changes);
+        let admitted = all.into_iter().flatten().filter(|(_, change)| change.is_admitted());
+        admitted
+            .filter_map(|(id, change)| Some((*id, change.session()?)))
+            .filter(|(_, session)| self.sessions.get(session).is_some_and(SessionState::is_asked))
     }
 
     /// The files that a change touches.

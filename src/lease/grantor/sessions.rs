@@ -17,6 +17,8 @@ pub(super) struct SessionState {
     heard: Duration,
     /// Until when data that it has asked for or is sending may be under way.
     carries_until: Duration,
+    /// Until when it was not its fault that it returned nothing.
+    excused: Duration,
     /// The server ended it, or it did not answer: it holds what it holds until its term is over.
     cut: bool,
     files: BTreeMap<InodeNo, Since>,
@@ -53,6 +55,7 @@ impl SessionState {
         Self {
             heard: now,
             carries_until: Duration::ZERO,
+            excused: Duration::ZERO,
             cut: false,
             files: BTreeMap::new(),
             recalled: BTreeMap::new(),
@@ -69,6 +72,11 @@ impl SessionState {
     /// On how many files it holds leases.
     pub(super) fn len(&self) -> usize {
         self.files.len()
+    }
+
+    /// Whether a recall waits for it.
+    pub(super) fn is_asked(&self) -> bool {
+        !self.asked.is_empty()
     }
 
     /// Whether it neither holds anything nor was asked for anything.
@@ -200,6 +208,12 @@ impl Grantor {
     pub(super) fn carry(&mut self, now: Duration, session: SessionId) {
         if let Some(state) = self.sessions.get_mut(&session) {
             (state.heard, state.carries_until) = (now, now + self.terms.term);
+        }
+    }
+
+    pub(super) fn excuse(&mut self, now: Duration, session: SessionId) {
+        if let Some(state) = self.sessions.get_mut(&session) {
+            state.excused = now;
         }
     }
 
@@ -346,7 +360,8 @@ impl Grantor {
         let (patience, longest) = (self.terms.patience, self.terms.longest_patience());
         for (session, state) in &mut self.sessions {
             let end = |since| state.carries_until.clamp(since + patience, since + longest);
-            let oldest = state.asked.values().next().map(|(since, _)| end(*since));
+            let oldest =
+                state.asked.values().next().map(|(since, _)| end(state.excused.max(*since)));
             if !state.cut && oldest.is_some_and(|end| now >= end && state.heard >= end) {
                 state.cut = true;
                 out.push(Action::Cut(*session));

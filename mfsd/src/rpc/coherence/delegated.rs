@@ -26,6 +26,7 @@ impl Coherence {
             let touches = delegations.iter().map(|(ino, _)| (*ino, DELEGATED)).collect();
             for (ino, guard) in delegations {
                 inner.delegated.0.entry(ino).or_default().push(guard);
+                inner.stalls.urgent.insert(ino);
             }
             Event::Noticed(touches)
         });

@@ -6,7 +6,7 @@
 //!
 //! Its parts: `claims` (what a mount of this node is to leave to this daemon), `holds` (changes and readings under way), `growth` (what became longer), `guards` (what keeps
 //! local processes from writing), `kept_back` (what keeps them from looking at what is yet to be written), `delegated`
-//! (what keeps them from changing names and attributes), `picture` (for people).
+//! (what keeps them from changing names and attributes), `stalls` (who is late by no fault of his), `picture` (for people).
 //!
 //! Lock order; what was admitted runs under the first at most, and neither waits nor looks at the tree:
 //!   Coherence::noticing
@@ -22,6 +22,7 @@ mod holds;
 mod kept_back;
 mod picture;
 mod removed;
+mod stalls;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -50,6 +51,7 @@ use self::guards::Guards;
 pub(super) use self::holds::{ChangeHold, ReadingHold};
 use self::kept_back::KeptBack;
 pub(super) use self::picture::{Holding, Pending};
+use self::stalls::Stalls;
 use super::run::{Outbox, Outgoing, Permits};
 use super::tree::Guard;
 use super::writers::Writers;
@@ -87,6 +89,7 @@ struct Inner {
     delegated: Delegated,
     kept_back: KeptBack,
     claims: Claims,
+    stalls: Stalls,
 }
 
 /// What an event brought about, to be carried on without the lock.
@@ -162,6 +165,7 @@ impl Coherence {
                 delegated: Delegated::default(),
                 kept_back,
                 claims,
+                stalls: Stalls::default(),
             }),
             writers,
         })
@@ -258,6 +262,11 @@ impl Coherence {
 
     /// Time has passed. The sessions that are to be ended: they did not return what they were asked for.
     pub(super) fn tick(&self) -> Vec<SessionId> {
+        let excused = {
+            let Inner { stalls, grantor, .. } = &mut *self.inner.lock();
+            stalls.look(clock::since_boot(), grantor)
+        };
+        excused.into_iter().for_each(|session| self.step(Event::Excused(session)));
         self.step(Event::Tick);
         self.ask_for_places();
         self.tell(|lengths| lengths.tick(clock::since_boot()));
@@ -374,6 +383,7 @@ impl Inner {
             | Event::Done(_)
             | Event::Heard(_)
             | Event::Carried(_)
+            | Event::Excused(_)
             | Event::Greeted(_) => Some(Vec::new()),
             Event::Returned(_, _, files) => Some(files.iter().map(|(ino, _)| *ino).collect()),
             Event::Noticed(files) | Event::Told(_, files) => {

@@ -73,6 +73,8 @@ pub(super) struct Dispatch<T: Tree> {
     pub(super) once: Once,
     pub(super) lines: Lines<T>,
     pub(super) batches: Batches<Job<T>>,
+    /// For the changes and syncs of all peers.
+    pub(super) changes: lane::Lane,
     /// Held while a conflict copy is written.
     pub(super) parting: Mutex<()>,
     pub(super) names: OnceLock<NamesOf>,
@@ -330,6 +332,7 @@ impl<T: Tree> Job<T> {
     /// Runs it when its peer's lane has room.
     fn submit(self) {
         let (session, dispatch) = (Arc::clone(&self.session), Arc::clone(&self.dispatch));
+        let changes = self.operation.syncs() || !self.effects().changes.is_empty();
         let run: lane::Job = match self.batch_key() {
             None => Box::new(move || in_one_go(|| self.run().map_or((), eager::at_once))),
             Some(key) => {
@@ -337,7 +340,12 @@ impl<T: Tree> Job<T> {
                 Box::new(move || batch.work(|job| in_one_go(|| job.run())))
             }
         };
-        session.share.lane.submit(run, &dispatch);
+        if changes {
+            let threads = Arc::new(lane::Narrowed(dispatch.changes.clone(), dispatch));
+            session.share.changes.submit(run, &threads);
+        } else {
+            session.share.lane.submit(run, &dispatch);
+        }
     }
 
     /// The same after it has waited.

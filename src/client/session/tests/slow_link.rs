@@ -1,9 +1,9 @@
-//! Requests with data that queue behind each other for long.
+//! Requests with data that queue behind each other for long, and syncs that take long.
 
 use super::model::{PATIENCE, World};
 use super::stories::{answer, opened, write};
 use crate::client::session::{Event, Lane};
-use crate::types::{Errno, OpenFlags};
+use crate::types::{Errno, OpenFlags, OpenId, op};
 use crate::wire::features;
 
 /// The next one is answered after most of a caller's patience.
@@ -56,4 +56,18 @@ fn data_puts_no_renewal_off() {
     world.now += world.session.renewal_interval() / 2;
     world.submit(write(1));
     assert_eq!(world.session.renewal_due(), Some(due));
+}
+
+#[test]
+fn a_sync_is_waited_for_as_long_as_its_node_answers() {
+    let mut world = opened(OpenFlags::empty());
+    let sync = world.submit(op::Sync { open: OpenId::FIRST, data_only: false });
+    for _ in 0..5 {
+        world.submit(write(1));
+        answer_slowly(&mut world);
+    }
+    assert!(!world.answers.contains_key(&sync));
+    world.now += PATIENCE;
+    world.step(Event::Tick);
+    assert_eq!(answer(&world, sync), Err(Errno::TimedOut));
 }

@@ -172,6 +172,7 @@ impl Coherence {
                     guarded.awaited = true;
                 }
             }
+            inner.stalls.urgent.extend(files);
             Event::Noticed(files.iter().map(|ino| (*ino, GUARDED)).collect())
         });
     }
