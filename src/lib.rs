@@ -10,6 +10,7 @@ pub mod eager;
 pub mod ebb;
 pub mod procfs;
 
+pub mod cgroup;
 pub mod process;
 pub mod sync;
 

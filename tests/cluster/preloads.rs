@@ -27,3 +27,23 @@ fn a_mount_that_preloads_can_be_unmounted_detached_and_killed() {
     assert!(said.contains("Errno"), "it has waited for the dead: {said}");
     assert!(n1.refused("ls /mfs").contains("not connected"));
 }
+
+#[test]
+fn a_mount_with_little_memory_fetches_little_of_a_large_file() {
+    const PAGES: u64 = 4_000;
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("truncate -s 512M /data/f");
+    // The limit is only said: the machine may have its controller of memory elsewhere.
+    n1.run(
+        "mkdir /run/group && mount -t cgroup2 none /run/group && mount -t tmpfs none /run/group && cd /run/group && \
+         echo 268435456 >memory.max && echo anon 0 >memory.stat && umount /mfs && mount /mfs",
+    );
+    n1.run(&format!(
+        "python3 -c \"import os, random; random.seed(1); f = os.open('/mfs/n2/data/f', os.O_RDONLY)\n\
+         os.posix_fadvise(f, 0, 0, os.POSIX_FADV_RANDOM)\n\
+         for page in random.sample(range(1 << 17), {PAGES}): os.pread(f, 4096, page << 12)\""
+    ));
+    let read = n2.daemon_figures()["mfs_server_read_bytes_total"].as_u64().expect("a number");
+    assert!(read < 2 * (PAGES << 12), "{read} bytes");
+}

@@ -97,11 +97,13 @@ impl MountedFs {
         asker: Asker,
         range: &Range<u64>,
     ) -> Option<(Stamp, Bytes)> {
-        let stamp = self.cache.node(open.node).reading(since_boot(), open.home)?;
+        let (cache, began) = (self.cache.node(open.node), since_boot());
+        let stamp = cache.reading(began, open.home)?;
         let number = open.bring_home(asker).await.ok()?;
         let size = u32::try_from(range.end - range.start).unwrap_or(u32::MAX);
         let read = op::Read { open: number, offset: range.start, size, pages: false };
         let data = open.backing.call(&open.origin(asker), read).await.ok()?.data;
+        cache.note_fetched(since_boot(), data.len(), began);
         self.carried(open, asker, data.len());
         Some((stamp, data))
     }

@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use mfs::jobs::JobId;
 
-use crate::load;
-
 /// Names of groups of jobs begin so; the job and a number follow.
 const PREFIX: &str = "mfs-job-";
 
@@ -48,7 +46,7 @@ pub(super) struct Group {
 impl Groups {
     /// Below the group of this process. What a killed daemon has left there is removed.
     pub(super) fn new() -> Self {
-        let Some(group) = load::own_group() else {
+        let Some(group) = mfs::cgroup::own_group() else {
             tracing::debug!("jobs have no control groups: there is no hierarchy of version 2");
             return Self::default();
         };

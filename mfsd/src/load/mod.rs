@@ -6,7 +6,6 @@
 //!
 //! Lock order: `Loads::changing`, then `Loads::measured`, a leaf.
 
-mod cgroup;
 mod proc;
 mod sampler;
 mod speed;
@@ -27,8 +26,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::node::Node;
 use sampler::{Measured, Sampler};
-
-pub(crate) use cgroup::own_group;
 
 pub(crate) use sampler::JobUse;
 

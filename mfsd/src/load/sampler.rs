@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::fs;
 use std::time::Instant;
 
+use mfs::cgroup::{self, Quota};
 use mfs::clock;
 use mfs::jobs::balance::Carried;
 use mfs::load::Pressure;
 use mfs::types::NodeId;
 use rustix::param::{clock_ticks_per_second, page_size};
 
-use super::cgroup::{self, Quota};
 use super::proc::{self, Memory, Process, Sum};
 
 /// Measures, and remembers what it needs to compare with.

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use mfs::types::Errno;
 
 use super::heard::Heard;
 use super::pattern::{Extent, Pattern, Plan, STRETCH};
+use super::scatter::Tally;
 
 /// About what a piece takes beside its bytes.
 const PIECE_BYTES: usize = 96;
@@ -73,16 +75,21 @@ impl Contents {
 
     /// What is to be fetched before a reading is answered, and besides; contents have `room` bytes. `pages`: the kernel keeps what
     /// it gets.
-    pub(super) fn plan(&mut self, offset: u64, size: usize, room: usize, pages: bool) -> Plan {
+    pub(super) fn plan(
+        &mut self,
+        now: Duration,
+        (offset, size): (u64, usize),
+        (room, pages): (usize, bool),
+        tally: &mut Tally,
+    ) -> Plan {
         let stop = self.end.min(offset.saturating_add(size as u64));
         let mut at = offset;
         while at < stop {
             let next = stop.min((at / STRETCH + 1) * STRETCH);
             if self.find(at, (next - at) as usize).is_none() {
-                let follows = at > 0 && self.find(at - 1, 1).is_some();
-                let fits = self.end <= super::room::largest_whole(room, pages);
-                let extent = Extent { end: self.end, fits, pages };
-                return self.pattern.missed(at, follows, extent, |at| self.pieces.has(at));
+                let room = super::room::largest_whole(room, pages);
+                let (run, file) = (self.run_before(at), Extent { end: self.end, room, pages, now });
+                return self.pattern.missed(at..next, run, file, tally, |at| self.pieces.has(at));
             }
             at = next;
         }
@@ -121,6 +128,13 @@ impl Contents {
     /// Forgets all of it.
     pub(super) fn clear(&mut self) {
         *self = Self { heard: self.heard, ..Self::new(self.end) };
+    }
+
+    /// How long the piece is that ends where this byte begins, or has it; 0 if there is none.
+    fn run_before(&self, at: u64) -> u64 {
+        let before = self.pieces.range(..at).rev().take(4);
+        let reaching = before.filter(|(from, piece)| **from + piece.len() as u64 >= at);
+        reaching.map(|(_, piece)| piece.len() as u64).max().unwrap_or(0)
     }
 
     fn remove(&mut self, from: u64) {
@@ -183,6 +197,11 @@ mod tests {
         Bytes::copy_from_slice(data)
     }
 
+    /// A page is missed, and no miss is ever too old to count.
+    fn miss(contents: &mut Contents, at: u64, room: (usize, bool)) -> Plan {
+        contents.plan(Duration::ZERO, (at, 4_096), room, &mut Tally::default())
+    }
+
     #[test]
     fn what_was_read_is_read_again_in_any_pieces() {
         let file: Vec<u8> = (0..=255).collect();
@@ -239,12 +258,12 @@ mod tests {
         size: usize,
         room: usize,
     ) -> usize {
-        let mut messages = 0;
+        let (mut messages, tally) = (0, &mut Tally::default());
         for at in readings {
             if contents.read(at, size).is_some() {
                 continue;
             }
-            let plan = contents.plan(at, size, room, false);
+            let plan = contents.plan(Duration::ZERO, (at, size), (room, false), tally);
             for fetch in plan.first.into_fetch().into_iter().chain(plan.ahead) {
                 let zeros = vec![0; (fetch.range.end - fetch.range.start) as usize];
                 contents.add(fetch.range.start, &zeros.into(), usize::MAX);
@@ -270,12 +289,22 @@ mod tests {
     }
 
     #[test]
+    fn who_reads_on_from_the_middle_gets_more_the_longer_he_does() {
+        for (pages, most_messages) in [(2, 2), (4, 2), (16, 3), (64, 4), (4_096, 24)] {
+            let mut contents = Contents::new(1 << 40);
+            let messages = read(&mut contents, (0..pages).map(|n| (1 << 30) + (n << 12)), 4_096);
+            assert!(messages <= most_messages, "{messages} for {pages}");
+            assert!(contents.bytes as u64 <= 3 * (pages << 12), "{} for {pages}", contents.bytes);
+        }
+    }
+
+    #[test]
     fn a_file_that_is_read_here_and_there_is_fetched_where_that_is_often() {
         let length = 16 * STRETCH;
         let mut contents = Contents::new(length);
         // Each block once, in no order.
         let blocks = (0..length / 4_096).map(|n| n * 2_654_435_761 % (length / 4_096) * 4_096);
-        let messages = read(&mut contents, blocks, 4 << 10);
+        let messages = read_within(&mut contents, blocks, 4 << 10, 3 * ROOM);
         assert!(messages < 16 * 10, "{messages}");
         let mut sparse = Contents::new(1 << 40);
         let seldom = (0..1_000).map(|n| n * 7_777_777_777 % (1 << 40));
@@ -302,7 +331,7 @@ mod tests {
             let mut contents = Contents::new(length);
             // Too few misses of any stretch for that to be fetched by itself.
             let mut misses = (0..48).map(|n| n % 16 * STRETCH + 4_096);
-            misses.any(|at| !contents.plan(at, 4_096, ROOM, pages).ahead.is_empty())
+            misses.any(|at| !miss(&mut contents, at, (ROOM, pages)).ahead.is_empty())
         };
         assert!(is_fetched_whole(2 * ROOM as u64, true));
         assert!(!is_fetched_whole(2 * ROOM as u64 + 1, true));
@@ -313,7 +342,7 @@ mod tests {
     fn the_kernel_is_to_preload_each_stretch_once_and_no_reading_waits_for_that() {
         let mut contents = Contents::new(16 * STRETCH);
         let mut miss = |stretch| {
-            let plan = contents.plan(stretch * STRETCH + 4_096, 4_096, 4 * ROOM, true);
+            let plan = miss(&mut contents, stretch * STRETCH + 4_096, (4 * ROOM, true));
             match plan.first {
                 First::Preload => assert!(!plan.ahead.is_empty()),
                 First::Itself => assert!(plan.ahead.is_empty()),
@@ -325,8 +354,10 @@ mod tests {
             fetches.iter().map(|fetch| fetch.range.start / STRETCH).collect()
         };
         let under_way = (1..16).chain(0..16).chain(0..16).flat_map(&mut miss).collect();
-        assert_eq!(stretches(under_way), [0, 1, 2, 3, 4, 5, 6, 7]);
-        assert_eq!(stretches(miss(12)), [12, 13, 14, 15, 8, 9, 10, 11]);
+        assert_eq!(stretches(under_way), [0, 1]);
+        assert_eq!(stretches(miss(2)), [2, 3, 4, 5]);
+        assert_eq!(stretches(miss(12)), [12, 13, 14, 15, 6, 7, 8, 9]);
+        assert_eq!(stretches(miss(10)), [10, 11]);
         assert!(miss(3).is_empty(), "a page that the kernel has let go comes by itself");
     }
 
@@ -336,7 +367,7 @@ mod tests {
         let mut under_way = Vec::new();
         // The 32nd reading is of the first stretch; the second is under way then.
         for stretch in (1..16).chain(0..16).chain([0]).chain(2..16) {
-            let plan = contents.plan(stretch * STRETCH + 4_096, 4_096, 4 * ROOM, false);
+            let plan = miss(&mut contents, stretch * STRETCH + 4_096, (4 * ROOM, false));
             assert!(matches!(plan.first, First::Itself), "{:?}", plan.first);
             under_way.extend(plan.ahead);
         }

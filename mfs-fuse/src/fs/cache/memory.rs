@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
@@ -15,6 +16,7 @@ use super::directory::{Directory, Name, Tenure, Tenures};
 use super::pattern::Plan;
 use super::permissions::Permissions;
 use super::proofs::{Proofs, Proven};
+use super::scatter::Tally;
 
 /// Longest value of an extended attribute that is remembered: access control lists and capabilities are
 /// shorter.
@@ -39,6 +41,7 @@ pub(super) struct Memory {
     content_bytes: usize,
     /// Counts versions of directories, and tenures.
     last_version: u64,
+    pub(super) tally: Tally,
 }
 
 #[derive(Debug, Default)]
@@ -184,13 +187,13 @@ impl Memory {
     /// What is to be fetched for a reading of a file that may be read from memory.
     pub(super) fn plan(
         &mut self,
+        now: Duration,
         ino: InodeNo,
-        offset: u64,
-        size: usize,
-        room: usize,
-        pages: bool,
+        wanted: (u64, usize),
+        room: (usize, bool),
     ) -> Option<Plan> {
-        Some(self.contents(ino)?.plan(offset, size, room, pages))
+        self.get(ino)?; // it counts as used
+        Some(self.files.get_mut(&ino)?.contents.as_mut()?.plan(now, wanted, room, &mut self.tally))
     }
 
     pub(super) fn target(&mut self, ino: InodeNo) -> Option<Bytes> {

@@ -30,6 +30,7 @@ mod pattern;
 mod permissions;
 mod proofs;
 mod room;
+mod scatter;
 mod spare;
 mod squashed;
 mod sweep;
@@ -44,11 +45,11 @@ use std::time::Duration;
 use foldhash::HashMap;
 use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::{self, since_boot};
-use mfs::procfs;
 use mfs::sync::{Mutex, RwLock};
 use mfs::telemetry::metrics::{MOUNT_CACHE_BYTES, MOUNT_RECALLS_STALLED};
 use mfs::types::{InodeNo, Leases, NodeId};
 use mfs::wire::{Leased, MAX_LEASED, Recall, features};
+use mfs::{cgroup, procfs};
 
 pub(super) use self::absences::OldAbsences;
 pub use self::change::Changing;
@@ -192,7 +193,7 @@ impl Cache {
         let taken = self.nodes.read().values().map(|node| node.content_bytes.load(Relaxed)).sum();
         // Without it there is the least room.
         let meminfo = procfs::read("/proc/meminfo").unwrap_or_default();
-        let room = room::room(&meminfo, taken);
+        let room = room::room(&meminfo, cgroup::memory_left(), taken);
         *self.room.lock() = (room, now + ROOM_LOOK);
         self.nodes.read().values().for_each(|node| node.room.store(room / 2, Relaxed));
         self.trim();

@@ -126,7 +126,7 @@ pub struct Collecting {
 impl NodeCache {
     /// Remembers nothing yet.
     pub(super) fn new(kernel: Arc<Pages>) -> Self {
-        Self { kernel, room: AtomicUsize::new(room::LEAST), ..Self::default() }
+        Self { kernel, room: AtomicUsize::new(room::LEAST / 2), ..Self::default() }
     }
 
     /// A session has begun. Whether the root of the node's tree has another id than before.
@@ -472,11 +472,13 @@ impl NodeCache {
         &self,
         now: Duration,
         ino: InodeNo,
-        (offset, size): (u64, usize),
+        wanted: (u64, usize),
         pages: bool,
     ) -> Option<Plan> {
         let room = self.room.load(Relaxed);
-        self.known(now, (ino, Leases::HANDLE), |memory| memory.plan(ino, offset, size, room, pages))
+        self.known(now, (ino, Leases::HANDLE), |memory| {
+            memory.plan(now, ino, wanted, (room, pages))
+        })
     }
 
     /// To be taken before a file is read that is remembered, if what comes is to be remembered, too: it is,

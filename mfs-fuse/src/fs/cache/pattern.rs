@@ -1,23 +1,23 @@
 //! `Pattern`: what to fetch of a file that is read piece by piece.
 //!
-//! A file is fetched in stretches. Who reads on gets the rest of a stretch by one message, and the next ones before
-//! they are asked for; who reads here and there, all of a stretch when several readings of it took a message each.
+//! A file is fetched in stretches. Who reads on gets ever more by one message, up to the rest of a stretch, and the next ones before
+//! they are asked for; who reads here and there, all of a stretch when several readings of it took a message each (`scatter`).
 //! Who has read all over a file is taken to go on with that: the file comes in the background, and he waits for no
 //! stretch but one that is under way anyhow. What is fetched for readings here and there goes into the kernel's cache, if they do.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
+use std::time::Duration;
 
 use tokio::sync::watch;
+
+use super::scatter::{Bet, MANY, Scatter, Tally};
 
 /// So many bytes are fetched at once: what one message carries.
 pub(in crate::fs) const STRETCH: u64 = 1 << 20;
 
-/// A stretch is fetched when its readings weigh so much that took a message.
-const WORTH: u32 = 8;
-
-/// What a reading weighs that begins where one before has ended; any other weighs 1.
-const FOLLOWING: u32 = 4;
+/// Who reads on gets so many times as much as the last time, until that is a stretch (as mm/readahead.c does).
+const GROWTH: u64 = 4;
 
 /// How many stretches are fetched ahead of who reads on.
 const AHEAD: u64 = 2;
@@ -25,30 +25,18 @@ const AHEAD: u64 = 2;
 /// How many the kernel preloads at a time. More are begun when half of them have come: it is told of several together.
 const PRELOADS: usize = 8;
 
-/// A file is read all over when so many readings for each of its stretches took a message: together they have cost about
-/// an eighth of what the file does.
-const ALL_OVER: u64 = 2;
-
 /// Among so many stretches those are looked for that are fetched beside one that is missed.
 const NEAR: u64 = 64;
-
-/// Of so many stretches it is remembered how often they were read; then it begins anew.
-const MANY: usize = 65_536;
 
 /// How a file is read.
 #[derive(Debug, Default)]
 pub(super) struct Pattern {
-    /// By stretch, what its readings weigh.
-    missed: HashMap<u64, u32>,
+    scatter: Scatter,
     under_way: HashMap<u64, watch::Receiver<()>>,
     /// The stretches that the kernel was to preload; it may have let them go since.
     preloaded: HashSet<u64>,
     /// When a reading gets as far as this, more is to be fetched.
     due: Option<u64>,
-    /// How many readings here and there took a message.
-    scattered: u64,
-    /// How many stretches those have earned: the file once, also if what comes is forgotten again.
-    earned: u64,
 }
 
 /// The file that is read.
@@ -56,10 +44,12 @@ pub(super) struct Pattern {
 pub(super) struct Extent {
     /// Where it ends.
     pub end: u64,
-    /// There is room for all of it.
-    pub fits: bool,
+    /// For how many bytes of it there is room.
+    pub room: u64,
     /// It is read into the kernel's cache.
     pub pages: bool,
+    /// When, since the machine was booted.
+    pub now: Duration,
 }
 
 /// What is to be done for a reading.
@@ -97,9 +87,9 @@ pub(in crate::fs) struct Fetch {
 // === impl Pattern ===
 
 impl Pattern {
-    /// Whether more is to be fetched for a reading up to `stop`, known or not.
+    /// Whether more is to be fetched for a reading up to `stop`, known or not. Who is beyond what was fetched ahead has not read on.
     pub(super) fn is_due(&self, stop: u64) -> bool {
-        self.due.is_some_and(|due| stop > due)
+        self.due.is_some_and(|due| stop > due && stop - due <= AHEAD * STRETCH)
     }
 
     /// A reading is known up to `stop`, of a file that ends at `end`.
@@ -110,12 +100,13 @@ impl Pattern {
         Plan { first: First::Nothing, ahead }
     }
 
-    /// What a reading wants from `at` on is not known; `follows`: what comes before it is.
+    /// What a reading wants of a stretch is not known; `run` bytes before it are, which came together.
     pub(super) fn missed(
         &mut self,
-        at: u64,
-        follows: bool,
-        Extent { end, fits, pages }: Extent,
+        Range { start: at, end: stop }: Range<u64>,
+        run: u64,
+        file @ Extent { end, pages, .. }: Extent,
+        tally: &mut Tally,
         knows: impl Fn(u64) -> bool,
     ) -> Plan {
         let stretch = at / STRETCH;
@@ -125,37 +116,37 @@ impl Pattern {
                 if self.preloaded.contains(&stretch) { First::Itself } else { First::Wait(over) };
             return Plan { first, ahead: Vec::new() };
         }
-        if !follows && fits && self.is_all_over(end) {
-            return self.fetch_near(stretch, end, pages, knows);
+        let alone = Plan { first: First::Itself, ahead: Vec::new() };
+        if run > 0 {
+            // Who begins with a file mostly reads all of it; elsewhere it may be a record of a few pages.
+            if stretch == 0 && !self.scatter.follows(stretch) {
+                return alone;
+            }
+            if stretch > 0 && run * GROWTH < STRETCH {
+                let more = self.fetch(stretch, at, end.min(stop.max(at + run * GROWTH)));
+                return Plan { first: First::Fetch(more), ..alone };
+            }
+            let first = First::Fetch(self.fetch(stretch, at, end));
+            return Plan { first, ahead: self.go_ahead(stretch, end, knows) };
         }
-        if self.missed.len() >= MANY {
-            self.missed.clear();
+        match self.scatter.missed(stretch, file, tally) {
+            Bet::Nothing => alone,
+            Bet::Stretch => {
+                self.scatter.spend(1);
+                match pages {
+                    true => Plan { first: First::Preload, ahead: vec![self.preload(stretch, end)] },
+                    false => Plan {
+                        first: First::Fetch(self.fetch(stretch, stretch * STRETCH, end)),
+                        ..alone
+                    },
+                }
+            }
+            Bet::File => {
+                self.forget_preloaded();
+                self.fetch_near(stretch, end, pages, knows)
+            }
+            Bet::Rest => self.fetch_near(stretch, end, pages, knows),
         }
-        let weight = self.missed.entry(stretch).or_default();
-        *weight += if follows { FOLLOWING } else { 1 };
-        let begins = at == stretch * STRETCH;
-        if *weight < WORTH && !(follows && begins) {
-            return Plan { first: First::Itself, ahead: Vec::new() };
-        }
-        self.missed.remove(&stretch);
-        if pages && !follows {
-            return Plan { first: First::Preload, ahead: vec![self.preload(stretch, end)] };
-        }
-        let from = if follows { at } else { stretch * STRETCH };
-        let first = First::Fetch(self.fetch(stretch, from, end));
-        let ahead = if follows { self.go_ahead(stretch, end, knows) } else { Vec::new() };
-        Plan { first, ahead }
-    }
-
-    /// One more reading here and there is missed. Whether the file is read all over.
-    fn is_all_over(&mut self, end: u64) -> bool {
-        let stretches = end.div_ceil(STRETCH);
-        self.scattered += u64::from(self.earned == 0);
-        if self.scattered >= (ALL_OVER * stretches).max(WORTH.into()) {
-            (self.scattered, self.earned) = (0, stretches);
-            self.forget_preloaded();
-        }
-        self.earned > 0
     }
 
     /// Keeps the wire busy with stretches that are not known, from one that is missed on. The reading does not wait for them:
@@ -168,9 +159,12 @@ impl Pattern {
         knows: impl Fn(u64) -> bool,
     ) -> Plan {
         self.under_way.retain(|_, over| over.has_changed().is_ok());
+        // Few at first: nothing may be known of the link.
+        let come = self.scatter.spent().saturating_sub(self.under_way.len());
+        let preloads = come.saturating_add(AHEAD as usize).min(PRELOADS);
         let most = match pages {
-            true if self.under_way.len() > PRELOADS / 2 => 0,
-            true => PRELOADS,
+            true if self.under_way.len() > preloads / 2 => 0,
+            true => preloads,
             false => AHEAD as usize,
         };
         let stretches = end.div_ceil(STRETCH);
@@ -190,7 +184,7 @@ impl Pattern {
                 });
             }
         }
-        self.earned = self.earned.saturating_sub(ahead.len() as u64);
+        self.scatter.spend(ahead.len());
         let first = if pages && !ahead.is_empty() { First::Preload } else { First::Itself };
         Plan { first, ahead }
     }
@@ -211,6 +205,10 @@ impl Pattern {
 
     fn fetch(&mut self, stretch: u64, from: u64, end: u64) -> Fetch {
         let (over, under_way) = watch::channel(());
+        // Rather than grow: most stretches of a large file are never looked at again.
+        if self.under_way.len() == self.under_way.capacity() {
+            self.under_way.retain(|_, over| over.has_changed().is_ok());
+        }
         self.under_way.insert(stretch, under_way);
         self.preloaded.remove(&stretch);
         Fetch { range: from..end.min((stretch + 1) * STRETCH), _over: over }

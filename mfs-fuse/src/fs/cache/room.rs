@@ -6,11 +6,12 @@ pub(super) const LEAST: usize = 64 << 20;
 /// A quarter of what there would be for programs without them.
 const PART: usize = 4;
 
-/// The room for contents, of which so many bytes are taken, by what `/proc/meminfo` says.
-pub(super) fn room(meminfo: &str, taken: usize) -> usize {
+/// The room for contents, of which so many bytes are taken, by what `/proc/meminfo` says and what the control group
+/// of the mount has `left`.
+pub(super) fn room(meminfo: &str, left: Option<usize>, taken: usize) -> usize {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<usize>().ok());
-    let available = kib.unwrap_or(0).saturating_mul(1 << 10);
+    let available = kib.unwrap_or(0).saturating_mul(1 << 10).min(left.unwrap_or(usize::MAX));
     (available.saturating_add(taken) / PART).max(LEAST)
 }
 
@@ -29,8 +30,13 @@ mod tests {
     #[test]
     fn contents_take_a_part_of_what_is_free() {
         let meminfo = "MemTotal: 9000000 kB\nMemAvailable:    4194304 kB\n";
-        assert_eq!(room(meminfo, 0), 1 << 30);
-        assert_eq!(room(meminfo, 4 << 30), 2 << 30, "what they take themselves counts as free");
-        assert_eq!(room("", 0), LEAST);
+        assert_eq!(room(meminfo, None, 0), 1 << 30);
+        assert_eq!(room(meminfo, Some(1 << 30), 0), 1 << 28);
+        assert_eq!(
+            room(meminfo, None, 4 << 30),
+            2 << 30,
+            "what they take themselves counts as free"
+        );
+        assert_eq!(room("", None, 0), LEAST);
     }
 }
