@@ -1,6 +1,8 @@
 //! Stores through mappings beside other changes of the same file, all at once.
 
-use mfs_tests::{Node, Setup};
+use std::time::Duration;
+
+use mfs_tests::{Node, Setup, eventually};
 
 /// Counts up eight bytes of its own through a mapping, beside a child that does what is in the third argument with `n`; says how
 /// often either did not find what it had left.
@@ -44,4 +46,39 @@ fn stores_and_other_changes_of_their_page_undo_nothing() {
     assert_eq!(n1.run("ls /data"), "copied\ngrown\nwritten");
     let log = n1.run("cat /run/mfs/mfsd.log");
     assert!(!log.contains("did not give back leases"), "{log}");
+}
+
+/// Beside a writer at the home only the bytes go there that have changed.
+#[test]
+fn many_small_changes_of_a_page_go_home_together() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n1.run("truncate -s 16k /data/f");
+    let at_home = "import mmap, os, sys
+pages = mmap.mmap(os.open('/data/f', os.O_RDWR), 0); pages[1::2] = b'h' * 8192
+print('begun', flush=True); sys.stdin.readline(); assert pages[:] == b'rh' * 8192";
+    n1.run_paused(at_home, &[], || {
+        n2.run("python3 -c \"import mmap, os; pages = mmap.mmap(os.open('/mfs/n1/data/f', os.O_RDWR), 0)\n\
+            pages[::2] = b'r' * 8192; pages.flush()\"");
+    });
+    let writes = &n2.mount_figures()["mfs_client_requests_sent_total"]["Write"];
+    assert!(writes.as_u64().expect("a number") < 800, "{writes} for 8,192 bytes");
+}
+
+#[test]
+fn scattered_pages_that_have_waited_for_their_home_go_there_together() {
+    let cluster = Setup::nodes(2).mounted("timeo=3").up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n1.run("truncate -s 8M /data/f");
+    let program = "import mmap, os, sys
+pages = mmap.mmap(os.open('/mfs/n1/data/f', os.O_RDWR), 0); pages[::8192] = b'x' * 1024
+print('begun', flush=True); sys.stdin.readline()";
+    n2.run_paused(program, &[], || n2.partition());
+    n2.heal();
+    eventually("all is written", Duration::from_secs(90), || {
+        n2.try_run("sync /mfs/n1/data/f").status.success()
+    });
+    assert_eq!(n1.run("tr -cd x </data/f | wc -c"), "1024");
+    let writes = &n1.daemon_figures()["mfs_server_requests_received_total"]["Write"];
+    assert!(writes.as_u64().expect("a number") < 200, "{writes} for 1,024 pages");
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::HashMap;
 use mfs::sync::Mutex;
+use mfs::types::op::MAX_IO;
 use mfs::types::{DataVersion, InodeNo, NodeId};
 use tokio::sync::oneshot;
 
@@ -80,20 +81,32 @@ impl Backlog {
         Ok(is_new)
     }
 
-    /// What is to be written next.
-    pub(super) fn first(&self, key: Key) -> Option<Piece> {
-        self.inner.lock().files.get(&key)?.pieces.front().cloned()
+    /// What is to be written next by one message: `most` pieces at most.
+    pub(super) fn next(&self, key: Key, most: usize) -> Vec<Piece> {
+        let inner = self.inner.lock();
+        let mut pieces = inner.files.get(&key).into_iter().flat_map(|file| &file.pieces);
+        let Some(first) = pieces.next() else { return Vec::new() };
+        let mut bytes = first.data.len();
+        let others = pieces.take_while(|piece| {
+            bytes += piece.data.len();
+            bytes <= MAX_IO as usize
+                && piece.known == first.known
+                && Arc::ptr_eq(&piece.handle, &first.handle)
+        });
+        [first].into_iter().chain(others).take(most).cloned().collect()
     }
 
-    /// That was written; whether more is left. After the last its writer must not look again: what comes then has another.
-    pub(super) fn done(&self, key: Key) -> bool {
+    /// So many were written; whether more is left. After the last its writer must not look again: what comes then has another.
+    pub(super) fn done(&self, key: Key, count: usize) -> bool {
         let mut inner = self.inner.lock();
         let Some(file) = inner.files.get_mut(&key) else { return false };
-        let (piece, is_last) = (file.pieces.pop_front(), file.pieces.is_empty());
+        let written = file.pieces.drain(..count.min(file.pieces.len()));
+        let bytes: usize = written.map(|piece| piece.data.len()).sum();
+        let is_last = file.pieces.is_empty();
         if is_last {
             inner.files.remove(&key);
         }
-        inner.bytes -= piece.map_or(0, |piece| piece.data.len());
+        inner.bytes -= bytes;
         !is_last
     }
 
@@ -151,11 +164,27 @@ mod tests {
         let mut settled = std::pin::pin!(backlog.settle(key()));
         for data in [&b"one"[..], b"two"] {
             assert!(tokio::select! { biased; () = &mut settled => false, () = async {} => true });
-            assert_eq!(backlog.first(key()).unwrap().data, data);
-            assert_eq!(backlog.done(key()), data == b"one");
+            assert_eq!(backlog.next(key(), 1)[0].data, data);
+            assert_eq!(backlog.done(key(), 1), data == b"one");
         }
         settled.await;
-        assert!(!backlog.has(key()) && backlog.first(key()).is_none());
+        assert!(!backlog.has(key()) && backlog.next(key(), 1).is_empty());
+    }
+
+    #[test]
+    fn pieces_of_one_open_and_version_go_together_as_far_as_a_message_takes_them() {
+        let (backlog, half) = (Backlog::default(), piece(vec![0; MAX_IO as usize / 2].into()));
+        let other = piece(Bytes::new());
+        let unknown = Piece { known: DataVersion::UNKNOWN, ..other.clone() };
+        for piece in [vec![half; 3], vec![other; 5], vec![unknown]].concat() {
+            backlog.push(key(), piece).unwrap();
+        }
+        let counts = [(); 5].map(|()| {
+            let count = backlog.next(key(), 4).len();
+            backlog.done(key(), count);
+            count
+        });
+        assert_eq!((counts, backlog.end()), ([2, 1, 4, 1, 1], 0));
     }
 
     #[test]
@@ -164,7 +193,7 @@ mod tests {
         let much = piece(Bytes::from(vec![0; LIMIT]));
         assert_eq!(backlog.push(key(), much), Ok(true));
         assert_eq!(backlog.push(key(), piece(Bytes::from_static(b"x"))), Err(Full));
-        backlog.done(key());
+        backlog.done(key(), 1);
         assert_eq!(backlog.push(key(), piece(Bytes::from_static(b"x"))), Ok(true));
         assert_eq!(backlog.end(), 1);
         assert!(!backlog.has(key()));

@@ -14,6 +14,7 @@ use mfs::clock::since_boot;
 use mfs::telemetry::metrics::MOUNT_WRITES_APART;
 use mfs::types::op;
 use mfs::types::{DataVersion, Errno, NodeId};
+use mfs::wire::features;
 
 use super::MountedFs;
 use super::backlog::{Full, Key, Piece};
@@ -41,26 +42,41 @@ impl MountedFs {
         self.write_kept_for(asker, key, None).await?;
         // Up to where it has gone into the backlog.
         let mut kept = 0;
-        for Stored { piece, known } in self.cache.pages.stored(key, offset, data) {
-            if piece.end <= kept {
-                continue;
-            }
+        let stored = self.cache.pages.stored(key, offset, data);
+        // Of pages without a lease each changed number is a piece.
+        let most = self.most_pieces(open.node);
+        let runs = stored.chunk_by(|a, b| a.known.is_none() && b.known.is_none());
+        for run in runs.flat_map(|run| run.chunks(most)) {
+            let Some((first, others)) = run.split_first() else { continue };
+            let bytes = |Stored { piece, .. }: &Stored| op::Piece {
+                offset: offset + piece.start as u64,
+                data: data.slice(piece.clone()),
+            };
             // After what waits, or that would undo it; nor is the home waited for twice.
-            let waits = if known.is_some() { self.backlog.has(key) } else { kept > 0 };
-            let (at, bytes) = (offset + piece.start as u64, data.slice(piece.clone()));
+            let waits = if first.known.is_some() { self.backlog.has(key) } else { kept > 0 };
             let written = if waits {
                 Err(Errno::HostDown)
             } else {
-                self.write_stored(asker, open, at, bytes, known).await
+                let pieces = (bytes(first), others.iter().map(bytes).collect());
+                self.write_stored(asker, open, pieces, first.known).await
             };
             let Err(errno) = written else { continue };
-            // Whole pages: in a conflict copy a byte that has become zero would look like a hole.
-            let from = kept.max(piece.start / PAGE * PAGE);
-            kept = data.len().min(piece.end.next_multiple_of(PAGE));
-            // Of a page that was not leased nobody can tell later whether others have changed it.
-            let known = known.unwrap_or(DataVersion::UNKNOWN);
-            let (offset, data) = (offset + from as u64, data.slice(from..kept));
-            self.put_off(open, errno, Piece { handle: Arc::clone(handle), offset, data, known })?;
+            for Stored { piece, known } in run {
+                if piece.end <= kept {
+                    continue;
+                }
+                // Whole pages: in a conflict copy a byte that has become zero would look like a hole.
+                let from = kept.max(piece.start / PAGE * PAGE);
+                kept = data.len().min(piece.end.next_multiple_of(PAGE));
+                // Of a page that was not leased nobody can tell later whether others have changed it.
+                let known = known.unwrap_or(DataVersion::UNKNOWN);
+                let (offset, data) = (offset + from as u64, data.slice(from..kept));
+                self.put_off(
+                    open,
+                    errno,
+                    Piece { handle: Arc::clone(handle), offset, data, known },
+                )?;
+            }
         }
         // The kernel is told of no error: what it has written is kept, and whom it would tell is not known.
         u32::try_from(data.len()).map_err(|_| Errno::Inval)
@@ -131,10 +147,15 @@ impl MountedFs {
         let node = key.0;
         tracing::info!(node = %node.short(), "stored bytes are kept here until the node is back");
         let mut logged = None;
-        while let Some(Piece { handle, offset, data, known }) = self.backlog.first(key) {
+        loop {
+            let mut next = self.backlog.next(key, self.most_pieces(node)).into_iter();
+            let count = next.len();
+            let Some(Piece { handle, offset, data, known }) = next.next() else { return };
+            let more = next.map(|Piece { offset, data, .. }| op::Piece { offset, data });
             let Some(open) = handle.as_open() else { return };
             let nobody = Asker::on_behalf_of(open.caller());
-            match self.write_stored(nobody, open, offset, data, Some(known)).await {
+            let pieces = (op::Piece { offset, data }, more.collect());
+            match self.write_stored(nobody, open, pieces, Some(known)).await {
                 Err(errno) if is_away(errno) && self.is_member(node) => {
                     tokio::time::sleep(RETRY).await;
                     continue;
@@ -147,10 +168,15 @@ impl MountedFs {
                 }
                 Ok(()) => {}
             }
-            if !self.backlog.done(key) {
+            if !self.backlog.done(key, count) {
                 return;
             }
         }
+    }
+
+    /// How many pieces a node is known to take with one write.
+    fn most_pieces(&self, node: NodeId) -> usize {
+        if self.cache.node(node).has(features::WRITE_BEHIND) { op::MAX_PIECES } else { 1 }
     }
 
     fn is_member(&self, node: NodeId) -> bool {
@@ -161,8 +187,7 @@ impl MountedFs {
         &self,
         asker: Asker,
         open: &OpenFile,
-        offset: u64,
-        data: Bytes,
+        (op::Piece { offset, data }, more): (op::Piece, Vec<op::Piece>),
         known: Option<DataVersion>,
     ) -> Result<(), Errno> {
         // The kernel writes back through any open. What is compared at the home does no harm, though that one has lost its locks.
@@ -171,7 +196,7 @@ impl MountedFs {
             Some(shared) => shared.number(),
             None => open.bring_home(asker).await?,
         };
-        let write = op::Write { pages: true, known, ..op::Write::new(number, offset, data) };
+        let write = op::Write { pages: true, known, more, ..op::Write::new(number, offset, data) };
         let written = self.change_data(open, asker, write).await?;
         self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
         self.cache.pages.wrote((open.node, open.home), known, written.version);
