@@ -1,4 +1,4 @@
-//! What a daemon of mfs asks of the kernel for itself, before it has threads: descriptors, and precedence.
+//! What a daemon of mfs asks of the kernel for itself, before it has threads: descriptors, precedence, and to be spared.
 
 use rustix::process::{Resource, Rlimit};
 
@@ -31,6 +31,17 @@ pub fn take_precedence() {
         && let Err(error) = std::fs::write("/proc/self/autogroup", NICENESS.to_string())
     {
         tracing::debug!(%error, "the session has ordinary priority");
+    }
+}
+
+/// Has the kernel kill other processes first where memory runs out (proc_pid_oom_score_adj(5)), as the unit of mfsd does for that.
+/// A value that somebody has chosen to the same end stays.
+pub fn ask_to_be_spared() {
+    const SCORE: &str = "/proc/self/oom_score_adj";
+    if crate::procfs::read(SCORE).is_ok_and(|score| !score.starts_with('-'))
+        && let Err(error) = std::fs::write(SCORE, "-500")
+    {
+        tracing::debug!(%error, "without memory this process is killed as soon as any other");
     }
 }
 

@@ -171,7 +171,8 @@ impl Reply<((Attr, Believed), Opened)> for OpenReply<fuser::ReplyCreate> {
                 self.reply.created_passthrough(&time, &attr, GENERATION, handle, flags, &id);
             }
             None => {
-                let direct = FopenFlags::FOPEN_DIRECT_IO;
+                let parallel = flags(opened.keeps) & FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
+                let direct = FopenFlags::FOPEN_DIRECT_IO | parallel;
                 self.reply.created(&time, &attr, GENERATION, handle, direct);
             }
         }
@@ -186,6 +187,9 @@ impl Reply<((Attr, Believed), Opened)> for OpenReply<fuser::ReplyCreate> {
 const fn flags(keeps: Keeps) -> FopenFlags {
     match keeps {
         Keeps::Nothing => FopenFlags::FOPEN_DIRECT_IO,
+        Keeps::Parallel => {
+            FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES)
+        }
         Keeps::Pages => FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_KEEP_CACHE),
         Keeps::Preloads => FopenFlags::FOPEN_KEEP_CACHE.union(FopenFlags::FOPEN_NOFLUSH),
         Keeps::Reads => FopenFlags::FOPEN_KEEP_CACHE,

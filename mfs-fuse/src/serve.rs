@@ -1,6 +1,7 @@
 //! The daemon of a mount: puts the parts together, serves until the mount is gone, and clears up.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -36,6 +37,7 @@ pub fn serve(mut config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result
     }));
     process::raise_descriptor_limit();
     process::take_precedence();
+    process::ask_to_be_spared();
     mfs::ebb::keep_buffers();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(mfs::sync::runtime_threads())
@@ -48,6 +50,7 @@ pub fn serve(mut config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result
         Ticks::every(LOOK).context("no timer could be made")?
     };
     let fs = MountedFs::new(Terms { timeo: config.timeout, hard: config.hard });
+    fs.parallel_dio.store(config.parallel_dio, Relaxed);
     fs.restored.ask(Arc::new(Mfsd::new(config.runtime.clone())));
     let place = Place {
         source: &config.source,

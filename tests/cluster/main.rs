@@ -35,6 +35,7 @@ mod preloads;
 mod recalls;
 mod remembered;
 mod shortcuts;
+mod slow_disk;
 mod slow_node;
 mod stopped;
 mod two_places;

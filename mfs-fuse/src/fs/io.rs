@@ -55,6 +55,8 @@ pub struct WriteWay {
 pub enum Keeps {
     /// Nothing: they are not leased, and go.
     Nothing,
+    /// The same, and writes within the file need not wait for each other: the open has O_DIRECT, the mount `parallel_dio`.
+    Parallel,
     /// They are leased and stay. What is read and written through this open passes them by.
     Pages,
     /// They are leased and stay, and are read, too: who only reads finds in them what it would be answered.
@@ -315,7 +317,7 @@ impl MountedFs {
         self.settle_backlog(asker, open).await?;
         let number = open.bring_home(asker).await?;
         let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
-        let is_last = used.inspect(|used| used.writes()).is_some_and(Used::is_brief);
+        let is_last = used.inspect(|used| used.writes(data.len())).is_some_and(Used::is_brief);
         let unleased = || self.cache.behind.begin_unleased(key, self.cache.node(open.node));
         let returning = is_last.then(unleased).flatten();
         let write = op::Write {

@@ -143,6 +143,9 @@ pub struct MountedFs {
     misses: Misses,
     /// The kernel can be told that a name is not missing any more.
     expires_absences: AtomicBool,
+    /// The option of that name. It is no default: who maps a file waits for such writes with his address space locked, which a
+    /// write of another of his threads may need (fs/fuse/iomode.c, `fuse_file_cached_io_open`).
+    pub(crate) parallel_dio: AtomicBool,
     forgotten: Forgotten,
     /// Of who opens a file to write it: who comes next may use what the first has open then.
     openings: FileTurns,
@@ -240,6 +243,7 @@ impl MountedFs {
             selections: Selections::default(),
             misses: Misses::default(),
             expires_absences: AtomicBool::new(false),
+            parallel_dio: AtomicBool::new(false),
             forgotten: Forgotten::default(),
             openings: FileTurns::default(),
             unlockings: FileTurns::default(),

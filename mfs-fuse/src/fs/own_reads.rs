@@ -43,6 +43,12 @@ impl MountedFs {
         let is_leased = self.cache.pages.is_leased(key);
         match () {
             () if writes && is_leased => Keeps::Pages,
+            () if writes
+                && flags.contains(OpenFlags::DIRECT)
+                && self.parallel_dio.load(Relaxed) =>
+            {
+                Keeps::Parallel
+            }
             () if !writes && (is_leased || self.reads_unasked(key)) => Keeps::Reads,
             () => Keeps::Nothing,
         }

@@ -13,6 +13,7 @@ use super::backing::Backing;
 use super::handle_map::{Fh, OpenFile, Opener};
 use super::process::Asker;
 use super::write_back::is_away;
+use super::write_behind::unless_killed;
 
 // === impl MountedFs ===
 
@@ -29,14 +30,15 @@ impl MountedFs {
         let Some(open) = handle.as_open() else { return Ok(()) };
         self.settle_later(asker, (open.node, open.home)).await?;
         if let Some(file) = self.unopened_directory(open) {
-            open.backing.call(&open.origin(asker), op::SyncDir { file, data_only }).await?;
+            sync(open, asker, op::SyncDir { file, data_only }).await?;
             return self.conflicts.tell(fh, (open.node, open.home));
         }
         let number = open.bring_home(asker).await?;
-        if !self.write_kept_for(asker, (open.node, open.home), Some(data_only)).await? {
+        let is_soon = open.home_open().is_some_and(|home| home.used().is_soon_synced());
+        if !(is_soon && self.write_kept_for(asker, (open.node, open.home), Some(data_only)).await?)
+        {
             self.settle_backlog(asker, open).await?;
-            let sync = op::Sync { open: number, data_only };
-            if let Err(errno) = open.backing.call(&open.origin(asker), sync).await {
+            if let Err(errno) = sync(open, asker, op::Sync { open: number, data_only }).await {
                 if !is_away(errno) {
                     self.tell_others(fh, &handle, errno);
                     self.conflicts.settle((open.node, open.home));
@@ -56,5 +58,19 @@ impl MountedFs {
         let is_possible = matches!(open.backing, Backing::Local(_))
             || self.cache.node(open.node).has(features::SYNCS);
         (is_possible && here.is_directory() && !open.is_at_home()).then(|| here.file.clone())
+    }
+}
+
+/// Waits for a disk, however long that takes, unless the asker is killed or its node silent.
+async fn sync(
+    open: &OpenFile,
+    asker: Asker,
+    call: impl op::Call<Output = ()>,
+) -> Result<(), Errno> {
+    let origin = open.origin(asker);
+    let syncing = open.backing.call(&origin, call);
+    match open.backing {
+        Backing::Local(_) => unless_killed(asker, syncing).await?,
+        Backing::Remote(_) => syncing.await,
     }
 }

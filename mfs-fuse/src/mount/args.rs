@@ -100,6 +100,7 @@ pub(super) fn parse(
         direct_access: false,
         timeout: MountConfig::TIMEOUT,
         hard: false,
+        parallel_dio: false,
         flags: MountConfig::FLAGS,
         runtime: paths::RUNTIME.into(),
         state: paths::STATE.into(),

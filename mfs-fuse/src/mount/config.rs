@@ -19,6 +19,8 @@ pub struct MountConfig {
     pub timeout: Duration,
     /// `hard`: wait for ever instead (killable).
     pub hard: bool,
+    /// `parallel_dio`: writes with O_DIRECT within one file do not wait for each other.
+    pub parallel_dio: bool,
     /// What the kernel itself is told.
     pub flags: MountFlags,
     /// Where mfsd's socket lies.

@@ -90,6 +90,14 @@ pub(super) const OPTIONS: &[OptionWord] = &[
             Ok(())
         }),
     ),
+    word(
+        "parallel_dio",
+        "threads write one file with O_DIRECT at the same time; read mount.mfs(8) first",
+        Apply::Set(|config, _| {
+            config.parallel_dio = true;
+            Ok(())
+        }),
+    ),
     valued("runtime", "DIR", "where mfsd's socket lies (default /run/mfs)", |config, value| {
         config.runtime = directory("runtime", value)?;
         Ok(())

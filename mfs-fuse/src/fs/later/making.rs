@@ -175,7 +175,7 @@ impl Making {
             let open = fs.open_file(self.caller.clone(), found, place, made.open.into(), asked);
             open.writer.store(self.unmade.maker.tid, Relaxed);
             open.job.set_none();
-            open.home_open().into_iter().for_each(|home| home.used().writes());
+            open.home_open().into_iter().for_each(|home| home.used().writes(0));
             fs.handles.insert_as(*fh, Handle::Open(Box::new(open)));
             failed.into_iter().for_each(|errno| fs.conflicts.owe((node, home), vec![*fh], errno));
         }

@@ -8,7 +8,7 @@
 //! Lock order: `Used::read_since` is a leaf.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use mfs::clock::since_boot;
@@ -23,11 +23,16 @@ use crate::fs::process::Asker;
 /// So many readings after a close take a message each: to get the lease again and to give it back takes two.
 const READ_SINGLY: u32 = 2;
 
+/// Most bytes that are synced by the message which brings the last of them; a rotating disk needs a tenth of a second for them.
+const SOON_SYNCED: usize = 8 << 20;
+
 /// What an open of a file's home was used for since a descriptor of it was closed.
 #[derive(Debug, Default)]
 pub struct Used {
     /// It was written, and not brought to the disk after that.
     wrote: AtomicBool,
+    /// How many bytes were written since the last sync, whatever was closed.
+    unsynced: AtomicUsize,
     /// Its lease was given back then. Several programs may write it one after the other, each a little, as in a shell's
     /// `{ one; another; } > file`; a lease for each would be a message more than it saves.
     returned: AtomicBool,
@@ -40,14 +45,21 @@ pub struct Used {
 // === impl Used ===
 
 impl Used {
-    /// Something was written.
-    pub(in crate::fs) fn writes(&self) {
+    /// So many bytes were written.
+    pub(in crate::fs) fn writes(&self, bytes: usize) {
         self.wrote.store(true, Relaxed);
+        self.unsynced.fetch_add(bytes, Relaxed);
     }
 
     /// All is on the disk.
     pub(in crate::fs) fn has_synced(&self) {
         self.wrote.store(false, Relaxed);
+        self.unsynced.store(0, Relaxed);
+    }
+
+    /// Whether a sync may go with what is kept back. Until that is answered the lease stays, and whoever looks at the file waits.
+    pub(in crate::fs) fn is_soon_synced(&self) -> bool {
+        self.unsynced.load(Relaxed) <= SOON_SYNCED
     }
 
     /// Whether what is written next is likely to be all.

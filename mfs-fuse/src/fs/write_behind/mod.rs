@@ -218,9 +218,7 @@ impl WriteBehind {
         let fs = self.fs.get().and_then(Weak::upgrade);
         async move {
             let Some(fs) = fs else { return };
-            for key in keys {
-                fs.bring_all_home(key).await;
-            }
+            join_all(keys.into_iter().map(|key| fs.bring_all_home(key))).await;
         }
     }
 
@@ -441,7 +439,7 @@ impl MountedFs {
         let cache = self.cache.node(open.node);
         let is_kept = is_plain && self.cache.behind.keep(key, &handle, offset, data, &cache);
         if let Some(home) = open.home_open().filter(|_| is_kept) {
-            home.used().writes();
+            home.used().writes(data.len());
             self.inodes.reaches(open.ino, offset + data.len() as u64);
         }
         is_kept.then_some(u32::try_from(data.len()).ok()?)

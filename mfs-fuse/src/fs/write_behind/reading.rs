@@ -75,7 +75,7 @@ impl MountedFs {
         if !is_usable || self.cache.behind.has(key) {
             return;
         }
-        home.used().writes(); // so that the next close gives it back
+        home.used().writes(0); // so that the next close gives it back
         let nothing = op::SetLock {
             open: home.number(),
             owner: NOBODY,
