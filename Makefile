@@ -88,6 +88,7 @@ bench:
 	@scripts/bench-profile --programs $(TRAINED)
 	@scripts/bench-scale --programs $(TRAINED)
 	@scripts/bench-links $(TRAINED)
+	@scripts/bench-scarce $(TRAINED)
 	@scripts/bench-jobs
 	@$(MAKE) --no-print-directory bench-parts
 
