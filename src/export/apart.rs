@@ -43,7 +43,7 @@ impl OpenFile {
 
     /// Writes bytes that are not to go into the file into its conflict copy, and has them reach the disk: into
     /// `copy` if that is still there, else into a new one, named after the file and after `by`, whose bytes
-    /// they are. Says where it is.
+    /// they are. Says where it is. The pieces, each with its offset, are written in order and synced once.
     ///
     /// # Errors
     /// Those of open(2), pwrite(2) and fdatasync(2): then the bytes are nowhere.
@@ -51,20 +51,18 @@ impl OpenFile {
         &self,
         by: &str,
         copy: Option<&Path>,
-        offset: u64,
-        data: &[u8],
+        pieces: &[(u64, &[u8])],
     ) -> Result<PathBuf, Errno> {
         let again = copy.and_then(|path| Some((self.open_copy(path).ok()?, path.to_owned())));
         let (fd, path) = match again {
             Some(found) => found,
             None => self.make_copy(by)?,
         };
-        let written = {
-            let _as_opener = Impersonation::begin(&self.0.opener)?;
-            write_all(fd.as_fd(), offset, data)?
-        };
-        if (written.size as usize) < data.len() {
-            return Err(Errno::NoSpc);
+        let _as_opener = Impersonation::begin(&self.0.opener)?;
+        for (offset, data) in pieces {
+            if (write_all(fd.as_fd(), *offset, data)?.size as usize) < data.len() {
+                return Err(Errno::NoSpc);
+            }
         }
         rustix::fs::fdatasync(&fd)?;
         Ok(path)

@@ -338,16 +338,16 @@ fn what_is_kept_apart_is_beside_the_file_and_belongs_to_who_had_it_open() {
     let user = Caller::user(1001, 1002, &[]);
     let open = made_by(&lab, &user, lab.export.root().unwrap().file, "a");
     std::fs::write(lab.dir.path().join("a.mfs-conflict-n1-1"), "older").unwrap();
-    let copy = open.write_apart("n1", None, 8, b"there").unwrap();
+    let copy = open.write_apart("n1", None, &[(8, b"where"), (8, b"t")]).unwrap();
     assert_eq!(copy, lab.dir.path().join("a.mfs-conflict-n1-2"));
-    assert_eq!(open.write_apart("n1", Some(&copy), 1, b"here").unwrap(), copy);
+    assert_eq!(open.write_apart("n1", Some(&copy), &[(1, b"here")]).unwrap(), copy);
     assert_eq!(std::fs::read(&copy).unwrap(), b"\0here\0\0\0there");
     let stat = std::fs::metadata(&copy).unwrap();
     let stat = (stat.uid(), stat.gid(), stat.mode() & 0o7777);
     assert_eq!(stat, (1001, 1002, 0o600));
     assert_eq!(std::fs::read(lab.dir.path().join("a")).unwrap(), b"");
     std::fs::remove_file(&copy).unwrap();
-    let again = open.write_apart("n1", Some(&copy), 0, b"x").unwrap();
+    let again = open.write_apart("n1", Some(&copy), &[(0, b"x")]).unwrap();
     assert_eq!(std::fs::read(again).unwrap(), b"x", "one that was removed is made anew");
 }
 
@@ -356,7 +356,7 @@ fn what_is_kept_apart_of_a_removed_file_is_where_it_was() {
     let lab = lab();
     let open = made_by(&lab, &Caller::root(), lab.export.root().unwrap().file, "a");
     std::fs::remove_file(lab.dir.path().join("a")).unwrap();
-    let copy = open.write_apart("n1", None, 0, b"x").unwrap();
+    let copy = open.write_apart("n1", None, &[(0, b"x")]).unwrap();
     assert_eq!(copy, lab.dir.path().join("a.mfs-conflict-n1-1"));
 }
 
@@ -369,7 +369,7 @@ fn what_may_not_be_beside_its_file_is_kept_at_the_root() {
     permit(&lab.dir.path().join("d"), 0o777);
     let open = made_by(&lab, &user, parent.file, "a");
     permit(&lab.dir.path().join("d"), 0o755);
-    let copy = open.write_apart("n1", None, 0, b"x").unwrap();
+    let copy = open.write_apart("n1", None, &[(0, b"x")]).unwrap();
     let lost = lab.dir.path().join(".mfs-conflicts");
     assert_eq!(copy, lost.join("a.mfs-conflict-n1-1"));
     assert_eq!(std::fs::metadata(&copy).unwrap().uid(), 1001);
@@ -378,6 +378,6 @@ fn what_may_not_be_beside_its_file_is_kept_at_the_root() {
         0o711,
         "its names are root's to see"
     );
-    let again = open.write_apart("n1", Some(&copy), 1, b"y").unwrap();
+    let again = open.write_apart("n1", Some(&copy), &[(1, b"y")]).unwrap();
     assert_eq!((std::fs::read(&again).unwrap(), again), (b"xy".to_vec(), copy));
 }

@@ -74,11 +74,14 @@ fn scattered_pages_that_have_waited_for_their_home_go_there_together() {
 pages = mmap.mmap(os.open('/mfs/n1/data/f', os.O_RDWR), 0); pages[::8192] = b'x' * 1024
 print('begun', flush=True); sys.stdin.readline()";
     n2.run_paused(program, &[], || n2.partition());
+    // Its kernel may have written some before the cut.
+    let writes = || n1.daemon_figures()["mfs_server_requests_received_total"]["Write"].as_u64();
+    let early = writes().unwrap_or(0);
     n2.heal();
     eventually("all is written", Duration::from_secs(90), || {
         n2.try_run("sync /mfs/n1/data/f").status.success()
     });
     assert_eq!(n1.run("tr -cd x </data/f | wc -c"), "1024");
-    let writes = &n1.daemon_figures()["mfs_server_requests_received_total"]["Write"];
-    assert!(writes.as_u64().expect("a number") < 200, "{writes} for 1,024 pages");
+    let writes = writes().expect("a number") - early;
+    assert!(writes < 200, "{writes} for 1,024 pages");
 }

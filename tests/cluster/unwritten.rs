@@ -268,11 +268,10 @@ import os, sys, time
 fd = os.open(sys.argv[1], os.O_RDWR)
 os.pwrite(fd, b'any', 0)
 print('begun', flush=True)
-def when(path):
-    while not os.path.exists(path): time.sleep(0.01)
-when('/tmp/cut')
+# A lease that is not used is given back.
+while not os.path.exists('/tmp/cut'): os.pwrite(fd, b'any', 0); time.sleep(0.01)
 os.pwrite(fd, b'old', 0)
-when('/tmp/go')
+while not os.path.exists('/tmp/go'): time.sleep(0.01)
 while True:
     try: os.pwrite(fd, b'new', 0); break
     except OSError: time.sleep(0.005)
@@ -316,6 +315,7 @@ import os, threading, time
 with open('/tmp/writer', 'w') as file: print(os.getpid(), file=file)
 def write(name):
     file = os.open('/mfs/n2/data/' + name, os.O_WRONLY | os.O_CREAT)
+    os.write(file, name.encode()); os.mkdir('/tmp/wrote-' + name)
     while True: os.pwrite(file, name.encode(), 0); time.sleep(0.01)
 for name in ('changed', 'removed', 'left'): threading.Thread(target=write, args=[name]).start()";
 
@@ -333,6 +333,7 @@ fn what_was_kept_back_beyond_its_session_overwrites_nothing_of_local_processes()
         n1.command("python3").args(["-c", WRITER]).stderr(Stdio::null()).spawn().unwrap();
     eventually("n1 keeps all of them back", LONG, || {
         n2.try_run("grep -c 'LEASE.*WRITE' /proc/locks").stdout.trim() == "3"
+            && n1.try_run("ls -d /tmp/wrote-*").stdout.lines().count() == 3
     });
     n1.partition();
     n2.run("cd /data && echo local >changed && cat removed && rm removed");
@@ -347,7 +348,10 @@ fn what_was_kept_back_beyond_its_session_overwrites_nothing_of_local_processes()
         n2.try_run("cat /data/*conflict*").stdout == "changedremoved"
     });
     assert_eq!(n1.run("cd /mfs/n2/data && sync left && cat left*"), "left");
-    assert_eq!(n1.run("grep -c mfs-conflict /run/mfs/mfs-fuse.log"), "2", "once for each copy");
+    // A copy is seen before it is synced, and the mount hears of it after that.
+    let logged = || n1.run("cat /run/mfs/mfs-fuse.log").matches("mfs-conflict").count();
+    eventually("the mount has heard of both", LONG, || logged() >= 2);
+    assert_eq!(logged(), 2, "once for each copy");
 }
 
 /// Stores into 2,000 pages, and then reads others that it has not seen yet.
@@ -425,6 +429,10 @@ fn what_was_stored_without_a_lease_is_kept_apart_if_the_node_is_cut_off() {
         });
         assert_eq!(bytes(n3, copy, 8, 8), "..mine..");
         assert_eq!(bytes(n3, "/data/f", 0, 8), "local...");
+        // With `timeo=2` a sync does not wait long for either.
+        eventually("the mount has heard of it, and both connections are back", LONG, || {
+            logged("mfs-conflict") && n1.try_run("touch /mfs/n3/data/back").status.success()
+        });
         assert_eq!(storer.end(n1), TOLD);
         n3.run("grep -q also /data/f*");
     });

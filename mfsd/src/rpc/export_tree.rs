@@ -303,10 +303,9 @@ impl Tree for ExportTree {
         open: &OpenFile,
         by: &str,
         copy: Option<&Path>,
-        offset: u64,
-        data: &[u8],
+        pieces: &[(u64, &[u8])],
     ) -> Result<PathBuf, Errno> {
-        open.write_apart(by, copy, offset, data)
+        open.write_apart(by, copy, pieces)
     }
 
     fn entry_of_name(&self, parent: &FileId, name: &FileName) -> Result<Option<Entry>, Errno> {

@@ -457,10 +457,9 @@ impl Tree for FakeTree {
         open: &FakeFile,
         by: &str,
         copy: Option<&Path>,
-        _offset: u64,
-        data: &[u8],
+        pieces: &[(u64, &[u8])],
     ) -> Result<PathBuf, Errno> {
-        open.apart.lock().extend_from_slice(data);
+        open.apart.lock().extend(pieces.iter().flat_map(|(_, data)| *data));
         Ok(copy.map_or_else(|| format!("/apart-{by}").into(), Path::to_owned))
     }
 

@@ -260,8 +260,7 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
         open: &Self::Open,
         by: &str,
         copy: Option<&Path>,
-        offset: u64,
-        data: &[u8],
+        pieces: &[(u64, &[u8])],
     ) -> Result<PathBuf, Errno>;
 
     /// The file that has a name, if there is one. Whoever asks: as all that follows, it is for finding out

@@ -7,7 +7,6 @@
 //! Not here: what is known of who has changed a file (`writers`), where a copy is made (`mfs::export`).
 
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
 
 use bytes::Bytes;
 use mfs::clock::since_boot;
@@ -322,8 +321,8 @@ impl<T: Tree> Dispatch<T> {
         let Operation::Write(Write { offset, data, more, set, .. }) = operation else {
             return Err(Failure::File(Errno::Proto));
         };
-        let more = more.iter().map(|piece| (piece.offset, &piece.data));
-        let pieces: Vec<_> = [(*offset, data)].into_iter().chain(more).collect();
+        let more = more.iter().map(|piece| (piece.offset, &piece.data[..]));
+        let pieces: Vec<_> = [(*offset, &data[..])].into_iter().chain(more).collect();
         let size = pieces.iter().map(|(_, data)| data.len()).sum::<usize>();
         // It only gives the lease back.
         if size == 0 && set.is_none() {
@@ -334,11 +333,7 @@ impl<T: Tree> Dispatch<T> {
         // One at a time, or each would make a copy.
         let _alone = self.parting.lock();
         let before = writers.copy(since_boot(), &owner, ino, known);
-        let copied = pieces.iter().try_fold(None::<PathBuf>, |copy, (offset, data)| {
-            let copy = copy.or_else(|| before.clone());
-            T::write_apart(&target.open, &by, copy.as_deref(), *offset, data).map(Some)
-        });
-        let copied = copied.and_then(|copy| copy.ok_or(Errno::Io));
+        let copied = T::write_apart(&target.open, &by, before.as_deref(), &pieces);
         let file = T::path_of(&target.open).unwrap_or_else(|| "(a file without a name)".into());
         let copy = copied.map_err(|errno| {
             tracing::error!(
