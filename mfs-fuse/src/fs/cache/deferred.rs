@@ -182,9 +182,11 @@ impl NodeCache {
 
     /// The directories in which that was possible in vain for a while: others are to look there without asking for it.
     pub(super) fn idle_names(&self, now: Duration) -> Vec<InodeNo> {
-        let mut inner = self.inner.lock();
-        let idle =
-            inner.kept_names.extract_if(|_, kept| now.saturating_sub(kept.used) >= IDLE_NAMES);
+        let Inner { kept_names, deferred, .. } = &mut *self.inner.lock();
+        // Not before all is done that was answered, however slow their home is.
+        let idle = kept_names.extract_if(|ino, kept| {
+            now.saturating_sub(kept.used) >= IDLE_NAMES && !deferred.contains_key(ino)
+        });
         idle.map(|(ino, _)| ino).collect()
     }
 }
@@ -209,5 +211,21 @@ impl Inner {
             true => self.memory.drop_under(directory, Leases::DIRECTORY),
             false => self.memory.change_name(directory, name, becomes),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_is_not_idle_while_something_that_was_answered_is_under_way() {
+        let (node, directory) = (NodeCache::default(), InodeNo::FIRST);
+        let file = FileId::from_bytes("directory".into()).unwrap();
+        node.inner.lock().kept_names.insert(directory, KeptNames::new(&file, Duration::ZERO));
+        node.inner.lock().deferred.insert(directory, 1);
+        assert_eq!(node.idle_names(IDLE_NAMES), []);
+        node.inner.lock().deferred.clear();
+        assert_eq!(node.idle_names(IDLE_NAMES), [directory]);
     }
 }
