@@ -12,15 +12,16 @@ use super::execute::Opens;
 use super::mounts::{reopen, stat};
 use super::open_file::OpenFile;
 use super::proof::Admission;
+use super::sys::check_access;
 use super::tenant::Tenant;
 use super::tree::{Found, Node};
 use crate::types::op::{Create, Entry, Open, Opened};
-use crate::types::{Attr, Caller, Errno, FileId, FileKind, FileName, OpenFlags};
+use crate::types::{AccessMode, Attr, Caller, Errno, FileId, FileKind, FileName, OpenFlags};
 
 // === impl Export ===
 
 impl Export {
-    /// Whether nobody who has come to a directory by this id may take a name from it: it is mounted so there, or is immutable or
+    /// Whether nobody who has come to a directory by this id may take a name from it: it is mounted so there, lies in a read-only subvolume, or is immutable or
     /// append-only (chattr(1)). Where that cannot be found out, it is taken to be.
     pub fn is_fixed(&self, directory: &FileId) -> bool {
         let Ok(Node::File(found)) = self.tree.find(directory) else { return true };
@@ -29,6 +30,7 @@ impl Export {
         };
         mount.f_flag.contains(StatVfsMountFlags::RDONLY)
             || own.stx_attributes.intersects(StatxAttributes::IMMUTABLE | StatxAttributes::APPEND)
+            || check_access(&found, AccessMode::WRITE).map_err(Errno::from) == Err(Errno::RoFs)
     }
 
     /// The file that has a name, if there is one.

@@ -138,7 +138,7 @@ impl Tree {
             Err(_) => return None,
         };
         // One without a handle is pinned, which takes a closer look.
-        child.has_handle().then(|| {
+        (child.has_handle() && !child.is_placeholder()).then(|| {
             let child = Node::File(child);
             Ok(Entry { file: self.file_id(&child)?, attr: self.attr(&child)? })
         })

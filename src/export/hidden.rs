@@ -1,6 +1,6 @@
 //! What is never served, whatever is exported: the daemon's own state, and paths of the
 //! configuration. Known by identity (device and number), not by path, so that neither a bind mount
-//! nor a hard link nor a file id leads there.
+//! nor a hard link nor a file id leads there; nor a snapshot, as far as `snapshots` can tell.
 //!
 //! Lock order: `Hidden::known` is a leaf.
 
@@ -14,6 +14,7 @@ use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, Statx, StatxFlags};
 
 use super::mounts::{path_of, stat};
 use super::pinned::InodeKey;
+use super::snapshots::Originals;
 use crate::sync::RwLock;
 use crate::types::Errno;
 
@@ -34,6 +35,8 @@ struct Known {
     names: HashMap<InodeKey, HashSet<OsString>>,
     /// Directories and links on the way to those, by directory: under another name they would lead to what is not hidden any more.
     ways: HashMap<InodeKey, HashSet<InodeKey>>,
+    /// Of `files`, and of the directories of `names`.
+    originals: Originals,
     /// What to look at to see that something has changed.
     watched: Vec<(OwnedFd, Stamp)>,
     /// The same of the directories of hidden paths, by their paths: they may be made, replaced or mounted later.
@@ -93,7 +96,10 @@ impl Hidden {
             Reached::Id => true,
         };
         self.refresh(lately);
-        let hidden = || self.known.read().files.contains(&inode_key(stat));
+        let hidden = || {
+            let known = self.known.read();
+            known.originals.files(stat).any(|file| known.files.contains(&file))
+        };
         // A new file may have got the number of one that was hidden and has been removed.
         hidden() && {
             self.refresh(false);
@@ -105,13 +111,20 @@ impl Hidden {
     pub(super) fn suspects(&self, parent: &Statx) -> impl Fn(u64) -> bool {
         self.refresh(false);
         let (device, _) = inode_key(parent);
-        move |ino| self.known.read().files.contains(&(device, ino))
+        move |ino| {
+            let known = self.known.read();
+            known.files.contains(&(device, ino)) || known.originals.has_number(ino)
+        }
     }
 
     /// Whether `name` in the directory with these attributes is hidden.
     pub(super) fn refuses_name(&self, parent: &Statx, name: &OsStr) -> bool {
         let known = self.known.read();
-        known.names.get(&inode_key(parent)).is_some_and(|names| names.contains(name))
+        known
+            .originals
+            .parents(parent)
+            .filter_map(|key| known.names.get(&key))
+            .any(|names| names.contains(name))
     }
 
     /// Whether `name` in the directory `fd`, which has these attributes, is on the path to something hidden.
@@ -166,6 +179,7 @@ impl Known {
             files: HashSet::new(),
             names: HashMap::new(),
             ways: HashMap::new(),
+            originals: Originals::default(),
             watched: Vec::new(),
             parents: Vec::new(),
             held: Vec::new(),
@@ -181,11 +195,17 @@ impl Known {
             known.watch_parent(path);
             if let Ok(fd) = open_path(path) {
                 known.hide_name_of(path, fd.as_fd())?;
-                known.files.insert(inode_key(&stat(fd.as_fd())?));
+                let found = known.look_at(fd.as_fd())?;
+                known.files.insert(inode_key(&found));
                 known.held.push(fd);
             }
         }
         Ok(known)
+    }
+
+    /// The attributes of a file, which is recognised in snapshots from now on.
+    fn look_at(&mut self, fd: BorrowedFd<'_>) -> Result<Statx, Errno> {
+        stat(fd).inspect(|found| self.originals.add(fd, found))
     }
 
     /// Hides the name by which the path leads to `fd`, and the name that `fd` itself has.
@@ -194,7 +214,7 @@ impl Known {
             if let (Some(parent), Some(name)) = (path.parent(), path.file_name())
                 && let Ok(parent) = open_path(parent)
             {
-                let parent = inode_key(&stat(parent.as_fd())?);
+                let parent = inode_key(&self.look_at(parent.as_fd())?);
                 self.names.entry(parent).or_default().insert(name.to_owned());
             }
         }
@@ -224,12 +244,14 @@ impl Known {
         if let Some((directory, ..)) = stamp {
             self.names.entry(directory).or_default().insert(name.to_owned());
         }
+        // A snapshot may have it still. Without a directory there is nothing to note.
+        let _ = open_path(parent).and_then(|parent| self.look_at(parent.as_fd()));
         self.parents.push((parent.to_owned(), stamp));
     }
 
     /// Hides the directory and all that is in it, on whatever file system.
     fn hide_all(&mut self, fd: &OwnedFd) -> Result<(), Errno> {
-        let found = stat(fd.as_fd())?;
+        let found = self.look_at(fd.as_fd())?;
         self.files.insert(inode_key(&found));
         if u32::from(found.stx_mode) & libc::S_IFMT != libc::S_IFDIR {
             return Ok(());

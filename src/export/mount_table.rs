@@ -9,7 +9,7 @@
 //!
 //! Lock order: `MountTable::kept` is a leaf.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -18,8 +18,9 @@ use std::path::PathBuf;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::hidden::Stamp;
-use super::mountinfo::{self, MountLine, PlaceKey};
+use super::mountinfo::{self, Device, MountLine, PlaceKey};
 use crate::sync::{Mutex, MutexGuard};
+use crate::types::Errno;
 
 /// A directory in which something is mounted, and where it is at the moment.
 #[derive(Debug)]
@@ -47,6 +48,8 @@ struct Kept {
     by_key: HashMap<PlaceKey, usize>,
     /// What was at these paths when the kernel listed these very lines.
     directories: HashMap<PathBuf, (u64, Stamp)>,
+    /// Filled when it is first needed: each file system is asked.
+    originals: Option<HashSet<Device>>,
 }
 
 // === impl MountTable ===
@@ -89,6 +92,27 @@ impl MountTable {
     /// Those of reading /proc.
     pub(super) fn read_by(&self, key: PlaceKey) -> io::Result<Option<MountLine>> {
         Ok(self.read()?.by(key))
+    }
+
+    /// Whether a device is among the originals (`clones`), which `find` tells of a list.
+    ///
+    /// # Errors
+    /// Those of `find`, and of reading /proc.
+    pub(super) fn is_original(
+        &self,
+        device: Device,
+        find: impl FnOnce(&[MountLine]) -> Result<HashSet<Device>, Errno>,
+    ) -> Result<bool, Errno> {
+        if let Some(originals) = &self.unchanged().originals {
+            return Ok(originals.contains(&device));
+        }
+        let lines = self.read()?.lines.clone();
+        let originals = find(&lines)?;
+        let (is_original, mut kept) = (originals.contains(&device), self.unchanged());
+        if kept.lines == lines {
+            kept.originals = Some(originals);
+        }
+        Ok(is_original)
     }
 
     /// What is kept; nothing if mounts were changed since.

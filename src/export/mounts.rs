@@ -20,18 +20,20 @@ use aws_lc_rs::digest;
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Statx, StatxFlags};
 
 use super::abilities::Abilities;
+use super::btrfs;
+use super::clones;
 use super::fd_budget::{FdBudget, FdSlot};
 use super::fstab;
 use super::hidden::stamp_of;
 use super::mount_table::{Above, MountTable};
-use super::mountinfo::{self, MountLine, PlaceKey};
+use super::mountinfo::{self, Device, MountLine, PlaceKey};
 use super::noatime::NoAtime;
 use super::sys::{self, HandleUse};
 use crate::sync::Mutex;
 use crate::types::{Errno, FileKind, FileName};
 
 /// Tells apart file systems, also after a restart: type and `f_fsid`, or the device number where a
-/// file system has no id.
+/// file system has no id or is a clone (`clones`). All subvolumes of a Btrfs have one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct FsKey(pub(super) u64);
 
@@ -49,12 +51,15 @@ pub(super) struct Mount {
     pub(super) key: MountKey,
     /// The kernel's id of it, as `statx(2)` shows it.
     id: u64,
+    device: Device,
     /// For `open_by_handle_at(2)`, and so not O_PATH; `None` where files have no handles to open.
     handles: Option<OwnedFd>,
     /// Its file system has all it says of files in this machine.
     at_once: bool,
     /// Nobody is expected to unmount it while the tree is served.
     pub(super) stays: bool,
+    /// Its file system may have the `f_fsid` of another, so that events do not say which is meant.
+    pub(super) is_clone: bool,
     pub(super) noatime: NoAtime,
     /// When it was last needed, seconds since [`Mounts::began`].
     used: AtomicU64,
@@ -64,7 +69,7 @@ pub(super) struct Mount {
 /// File systems of this machine's own disks and memory, by their numbers in the kernel's include/uapi/linux/magic.h (f2fs:
 /// its own header; ZFS: its own source): btrfs, ext2 to ext4, f2fs, overlayfs, tmpfs, xfs, zfs.
 const AT_ONCE: [u64; 7] =
-    [0x9123_683e, 0xef53, 0xf2f5_2010, 0x794c_7630, 0x0102_1994, 0x5846_5342, 0x2fc1_2fc1];
+    [btrfs::MAGIC, 0xef53, 0xf2f5_2010, 0x794c_7630, 0x0102_1994, 0x5846_5342, 0x2fc1_2fc1];
 
 /// All mounts of a tree.
 #[derive(Debug)]
@@ -103,16 +108,20 @@ impl Mount {
         fd: BorrowedFd<'_>,
         id: u64,
         place: PlaceKey,
-        stays: bool,
+        (stays, is_clone): (bool, bool),
         abilities: Abilities,
         slot: Option<FdSlot>,
     ) -> Result<Self, Errno> {
         let stat = stat(fd)?;
-        let key = MountKey { fs: FsKey::of(fd, &stat)?, place };
         let handles = if abilities.handles { handle_door(fd, &stat) } else { None };
+        let whole = handles.as_ref().map_or(Ok(None), |door| btrfs::top_level(door.as_fd()))?;
+        let fs = FsKey::of(whole.as_ref().map_or(fd, AsFd::as_fd), &stat, is_clone)?;
+        let key = MountKey { fs, place };
         let at_once = AT_ONCE.contains(&(rustix::fs::fstatfs(fd)?.f_type as u64));
+        let device = (stat.stx_dev_major, stat.stx_dev_minor);
         let (noatime, used) = Default::default();
-        let mount = Self { key, id, handles, at_once, stays, noatime, used, _slot: slot };
+        let mount =
+            Self { key, id, device, handles, at_once, stays, is_clone, noatime, used, _slot: slot };
         mount.look_at_options();
         Ok(mount)
     }
@@ -175,7 +184,7 @@ impl Mounts {
         let lines = mountinfo::read()?;
         // In a chroot that is not itself a mount, the kernel does not list what holds it.
         let key = lines.iter().find(|line| line.id == id).map_or(PlaceKey(0), MountLine::key);
-        let root = Arc::new(Mount::new(root, id, key, true, abilities, None)?);
+        let root = Arc::new(Mount::new(root, id, key, (true, false), abilities, None)?);
         let (table, known) = (MountTable::new()?, Mutex::default());
         Ok(Self { root, place, abilities, budget, began: crate::clock::now(), table, known })
     }
@@ -321,13 +330,39 @@ impl Mounts {
             return Ok(mount);
         }
         let slot = Some(self.budget.take()?);
-        let stays = fstab::holds(&line.place);
-        let mount = Arc::new(Mount::new(fd, line.id, place, stays, self.abilities, slot)?);
+        let nature = (fstab::holds(&line.place), self.is_clone(fd, line)?);
+        let mount = Arc::new(Mount::new(fd, line.id, place, nature, self.abilities, slot)?);
         mount.used.store(self.now(), Ordering::Relaxed);
         let mut known = self.known.lock();
         known.keys.insert(line.id, mount.key);
         known.by_key.insert(mount.key, Arc::clone(&mount));
         Ok(mount)
+    }
+
+    /// Whether the mount that `fd` lies in may have the `f_fsid` of another file system of the tree.
+    fn is_clone(&self, fd: BorrowedFd<'_>, line: &MountLine) -> Result<bool, Errno> {
+        if line.device == self.root.device {
+            return Ok(false);
+        }
+        if !clones::is_possible(line) {
+            return Ok(clones::has_borrowed_id(line));
+        }
+        let key_of = |fd: BorrowedFd<'_>| FsKey::of(fd, &stat(fd)?, false);
+        // What is in use may be in the list no more.
+        let fs = key_of(fd)?;
+        let is_other = |used: &Arc<Mount>| used.key.fs == fs && used.device != line.device;
+        if self.known.lock().by_key.values().any(is_other) {
+            return Ok(true);
+        }
+        let id_of = |line: &MountLine| match self.open_place(&line.place, ResolveFlags::empty()) {
+            Ok(fd) if mount_id_of(fd.as_fd())? == line.id => Ok(Some(key_of(fd.as_fd())?.0)),
+            // Another process would find it.
+            Err(errno @ (Errno::MFile | Errno::NFile | Errno::NoMem)) => Err(errno),
+            Ok(_) | Err(_) => Ok(None),
+        };
+        let own = (self.root.key.fs.0, self.root.device);
+        let find = |lines: &[MountLine]| clones::originals(lines, (&self.place, own), id_of);
+        Ok(!self.table.is_original(line.device, find)?)
     }
 
     fn open_place(&self, place: &Path, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
@@ -364,17 +399,18 @@ impl Known {
 // === impl FsKey ===
 
 impl FsKey {
-    fn of(fd: BorrowedFd<'_>, stat: &Statx) -> Result<Self, Errno> {
+    fn of(fd: BorrowedFd<'_>, stat: &Statx, is_clone: bool) -> Result<Self, Errno> {
         let figures = rustix::fs::fstatfs(fd)?;
         let mut digest = digest::Context::new(&digest::SHA256);
         digest.update(&(figures.f_type as u64).to_le_bytes());
-        match rustix::fs::fstatvfs(fd)?.f_fsid {
-            0 => {
-                digest.update(b"device");
-                digest.update(&stat.stx_dev_major.to_le_bytes());
-                digest.update(&stat.stx_dev_minor.to_le_bytes());
-            }
-            id => digest.update(&id.to_le_bytes()),
+        let id = rustix::fs::fstatvfs(fd)?.f_fsid;
+        if id != 0 {
+            digest.update(&id.to_le_bytes());
+        }
+        if id == 0 || is_clone {
+            digest.update(b"device");
+            digest.update(&stat.stx_dev_major.to_le_bytes());
+            digest.update(&stat.stx_dev_minor.to_le_bytes());
         }
         Ok(Self(mountinfo::first_u64(digest.finish().as_ref())))
     }

@@ -15,6 +15,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Statx, StatxAttributes, St
 
 use super::abilities::Abilities;
 use super::awaited::Awaited;
+use super::btrfs;
 use super::delegation::Delegations;
 use super::fd_budget::FdBudget;
 use super::file_id::{FileRef, Seal};
@@ -125,6 +126,11 @@ impl Found {
     /// Whether it can be found again by a handle.
     pub(super) const fn has_handle(&self) -> bool {
         self.handle.is_some()
+    }
+
+    /// Whether it only stands for a subvolume: then it is shown as a mount that is not entered.
+    pub(super) fn is_placeholder(&self) -> bool {
+        self.handle.as_ref().is_some_and(btrfs::is_placeholder)
     }
 
     /// What kind of file it is.
@@ -314,7 +320,14 @@ impl Tree {
             Ok(fd) if !self.abilities.openat2 && !parent.mount.holds(fd.as_fd())? => {
                 self.cross(parent, name, true)
             }
-            Ok(fd) => Ok(Node::File(self.admit(fd, &parent.mount, Reached::Name)?)),
+            Ok(fd) => match self.admit(fd, &parent.mount, Reached::Name)? {
+                found if found.is_placeholder() => Ok(Node::Barred(btrfs::place_of(
+                    parent.mount.key,
+                    parent.handle.as_ref(),
+                    name,
+                ))),
+                found => Ok(Node::File(found)),
+            },
             Err(Errno::XDev) => self.cross(parent, name, true),
             Err(errno) => Err(errno),
         }
@@ -499,7 +512,10 @@ impl Tree {
         let purpose = if has_handles { HandleUse::Open } else { HandleUse::Identify };
         let path = CString::new(name.as_bytes().to_vec()).map_err(|_| Errno::Inval)?;
         match sys::name_to_handle(parent.as_fd(), &path, purpose) {
-            Ok((handle, id)) if u64::try_from(id) == Ok(parent.mount.id()) => {
+            Ok((handle, id))
+                if u64::try_from(id) == Ok(parent.mount.id())
+                    && !btrfs::is_placeholder(&handle) =>
+            {
                 Ok(self.numbers.of(&Identity::Handle(parent.mount.key.fs, &handle)))
             }
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Err(Errno::NoEnt),

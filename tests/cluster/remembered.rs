@@ -17,7 +17,7 @@ fn sent(figures: &str) -> i64 {
 }
 
 /// How many requests a line of shell takes in a directory, after another one.
-fn requests_of(node: Node<'_>, directory: &str, before: &str, line: &str) -> i64 {
+pub(super) fn requests_of(node: Node<'_>, directory: &str, before: &str, line: &str) -> i64 {
     // In one shell: the way to the directory may lead over file systems that cannot be watched.
     let figures = node.run(&format!(
         "cd {directory} && {{ {before}; }} >/dev/null; mfs stats --json; echo; echo ---; \

@@ -7,7 +7,7 @@ use std::os::fd::BorrowedFd;
 
 use super::sys;
 use crate::export::mountinfo::{self, MountLine};
-use crate::export::mounts;
+use crate::export::{btrfs, mounts};
 
 const XFS: u64 = 0x5846_5342;
 const OVERLAY: u64 = 0x794c_7630;
@@ -16,11 +16,13 @@ const OVERLAY: u64 = 0x794c_7630;
 const WATCHED: &[u64] = &[
     0xef53, // ext2, ext3, ext4
     XFS,
-    0x9123_683e, // Btrfs
+    btrfs::MAGIC,
     0xf2f5_2010, // F2FS
     0xca45_1a4e, // bcachefs
     0x3434,      // NILFS2
     0x0102_1994, // tmpfs
+    0x7371_7368, // SquashFS
+    0xe0f5_e1e2, // EROFS
     OVERLAY,
 ];
 

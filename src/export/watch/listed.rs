@@ -3,7 +3,6 @@
 //! A reading and its listing are done by one thread, and know of each other through that.
 
 use std::cell::RefCell;
-use std::os::fd::AsFd;
 
 use foldhash::HashMap;
 
@@ -69,7 +68,7 @@ impl Tree {
         let Node::File(found) = node else { return None };
         let mut since = watcher.marks().lock().file_system(found.mount.key.fs)??;
         if changes_by_writing(found.kind().ok()?) {
-            since = since.max(watcher.mark_file(ino, &file, found.as_fd(), reading.began)?);
+            since = since.max(watcher.mark_file(ino, &file, found, reading.began)?);
         }
         if since > reading.looked {
             found.look_again().ok()?;

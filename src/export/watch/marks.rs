@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 
 use crate::clock;
 use crate::export::mounts::FsKey;
@@ -31,6 +31,10 @@ pub(super) struct Marks {
     is_any_marked: bool,
     /// Those that have a mark or had one, by the `f_fsid` in events.
     by_fsid: HashMap<u64, FsKey>,
+    /// Those in which something was read, by their numbers.
+    subvolumes: HashSet<(FsKey, u64)>,
+    /// Those that were deleted. What is open there lives on, but a mark on it could not be taken away.
+    deleted: HashSet<(FsKey, u64)>,
     files: HashMap<InodeNo, FileMark>,
     /// Most files.
     most: usize,
@@ -95,6 +99,8 @@ impl Marks {
             file_systems: HashMap::default(),
             is_any_marked: false,
             by_fsid: HashMap::default(),
+            subvolumes: HashSet::default(),
+            deleted: HashSet::default(),
             files: HashMap::default(),
             most,
             leaving: Leaving::default(),
@@ -152,6 +158,24 @@ impl Marks {
     /// The file system that an event names.
     pub(super) fn named(&self, fsid: u64) -> Option<FsKey> {
         self.by_fsid.get(&fsid).copied()
+    }
+
+    /// Something is read in a subvolume. Whether that can be watched.
+    pub(super) fn use_subvolume(&mut self, fs: FsKey, subvolume: u64) -> bool {
+        self.subvolumes.insert((fs, subvolume));
+        !self.deleted.contains(&(fs, subvolume))
+    }
+
+    /// An event says that one was deleted. Whether something was read in it.
+    pub(super) fn remove_subvolume(&mut self, fsid: u64, subvolume: u64) -> bool {
+        let Some(fs) = self.named(fsid) else { return false };
+        self.deleted.insert((fs, subvolume));
+        self.subvolumes.remove(&(fs, subvolume))
+    }
+
+    /// A file system that is mounted anew may give their numbers to others.
+    pub(super) fn forget_deleted(&mut self) {
+        self.deleted.clear();
     }
 
     /// Since when writes to a file are noticed, for a reading that relies on it from now on.
@@ -269,6 +293,7 @@ impl Marks {
     /// Forgets all marks, and what cannot be watched.
     pub(super) fn forget(&mut self) {
         self.file_systems.clear();
+        self.subvolumes.clear();
         self.files.clear();
         self.candidates.clear();
     }

@@ -13,6 +13,7 @@
 //!
 //! What it costs local processes: see docs/SEMANTICS.md, "What does not hold".
 
+mod groups;
 mod kinds;
 mod listed;
 mod marks;
@@ -28,11 +29,11 @@ use std::time::Duration;
 
 use rustix::fs::{OFlags, RawDir};
 
-use super::Export;
 use super::file_id::FileRef;
 use super::mounts::{MountKey, reopen};
 use super::numbers::Identity;
 use super::tree::Node;
+use super::{Export, btrfs};
 use crate::clock;
 use crate::types::op::Entry;
 use crate::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo};
@@ -278,6 +279,11 @@ impl Export {
             return None;
         };
         let since = self.cover_file_system(watcher, mount)?;
+        if let Some(subvolume) = btrfs::subvolume_of(&handle)
+            && !watcher.marks().lock().use_subvolume(mount.fs, subvolume)
+        {
+            return None;
+        }
         if watched.is_strict {
             self.delegate(file)?;
         }
@@ -293,7 +299,7 @@ impl Export {
         if !changes_by_writing(found.kind().ok()?) {
             return Some(since);
         }
-        let marked = watcher.mark_file(ino, file, found.as_fd(), watched.began)?;
+        let marked = watcher.mark_file(ino, file, &found, watched.began)?;
         Some(since.max(marked))
     }
 
@@ -301,6 +307,10 @@ impl Export {
         let decided = watcher.marks().lock().file_system(key.fs);
         decided.unwrap_or_else(|| {
             let mount = self.tree.mounts.find(key).ok()?;
+            if mount.is_clone {
+                watcher.refuse(key.fs, mount.handles()?, "it may have the UUID of another");
+                return None;
+            }
             watcher.mark_file_system(key.fs, mount.handles()?)
         })
     }

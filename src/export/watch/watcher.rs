@@ -4,7 +4,7 @@
 //!
 //! Lock order; `wake` is taken without the others:
 //!   `Watcher::marks`
-//!     `Watcher::requests`
+//!     `Watcher::requests`, or that of `Groups`
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,14 +15,18 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use smallvec::SmallVec;
 
+use super::groups::{Groups, Marked};
 use super::marks::{Idle, Marks};
 use super::sys::{self, Event, Fid};
 use super::{Changed, LocalChanges, Used, kinds};
 use crate::clock::since_boot;
+use crate::export::btrfs;
 use crate::export::mountinfo::{self, MountLine};
-use crate::export::mounts::FsKey;
+use crate::export::mounts::{FsKey, path_of};
 use crate::export::numbers::{Identity, Numbers};
+use crate::export::tree::Found;
 use crate::procfs;
 use crate::sync::Mutex;
 use crate::types::{FileId, InodeNo};
@@ -53,7 +57,7 @@ const MOST_READS: usize = 128;
 
 /// Notices local changes of one tree.
 pub(super) struct Watcher {
-    events: OwnedFd,
+    groups: Groups,
     /// Readable when mounts change: each says so once to whoever waits on it.
     mounts: File,
     place: PathBuf,
@@ -85,7 +89,7 @@ impl Watcher {
     /// something to be read. The tree lies at `place`.
     pub(super) fn start(place: PathBuf, wake: Box<dyn Fn() + Send>) -> std::io::Result<Arc<Self>> {
         let watcher = Arc::new(Self {
-            events: sys::group()?,
+            groups: Groups::new()?,
             mounts: mountinfo::open()?,
             lines: Mutex::new(mounts_below(&place)?),
             marks: Mutex::new(Marks::new(most_files())),
@@ -123,28 +127,32 @@ impl Watcher {
 
     /// Marks the file system that `door` lies in. Since when it is watched; `None` if it cannot be.
     pub(super) fn mark_file_system(&self, fs: FsKey, door: BorrowedFd<'_>) -> Option<u64> {
-        let marked = kinds::watchable(door).and_then(|fsid| {
+        let marked = btrfs::top_level(door).and_then(|whole| {
+            let door = whole.as_ref().map_or(door, AsFd::as_fd);
+            let fsid = kinds::watchable(door)?;
             self.marks.lock().expect(fsid, fs);
             self.ask_for_mark(door)
         });
-        let mut marks = self.marks.lock();
-        match marked {
-            Ok(()) => Some(marks.add_file_system(fs)),
-            Err(error) => {
-                tracing::info!("local changes of a file system cannot be noticed: {error}");
-                marks.refuse(fs);
-                None
-            }
-        }
+        marked.inspect_err(|error| self.refuse(fs, door, &error.to_string())).ok()?;
+        Some(self.marks.lock().add_file_system(fs))
     }
 
-    /// Marks a file, which `fd` is open on, for a reading that began then. Since when what is written to it
+    /// The file system that `door` lies in cannot be watched.
+    pub(super) fn refuse(&self, fs: FsKey, door: BorrowedFd<'_>, why: &str) {
+        tracing::info!(
+            "{}: mounts remember nothing of this file system, since its local changes cannot be noticed: {why}",
+            path_of(door).unwrap_or_default().display()
+        );
+        self.marks.lock().refuse(fs);
+    }
+
+    /// Marks a file for a reading that began then. Since when what is written to it
     /// is noticed; `None` if no mark is to be had.
     pub(super) fn mark_file(
         &self,
         ino: InodeNo,
         file: &FileId,
-        fd: BorrowedFd<'_>,
+        found: &Found,
         began: u64,
     ) -> Option<u64> {
         let mut marks = self.marks.lock();
@@ -155,9 +163,16 @@ impl Watcher {
             return None;
         }
         // Under the lock: else it could be taken away again by who has just forgotten it.
-        if let Err(error) = sys::mark_file(self.events.as_fd(), fd) {
-            tracing::debug!("writes to a file cannot be noticed: {error}");
-            return None;
+        match self.groups.mark_file(found.as_fd()) {
+            Ok(Marked::AsBefore) => {}
+            Ok(Marked::FirstOf(fsid)) => {
+                marks.expect(fsid, found.mount.key.fs);
+                self.knock();
+            }
+            Err(error) => {
+                tracing::debug!("writes to a file cannot be noticed: {error}");
+                return None;
+            }
         }
         Some(marks.add_file(ino, file.clone(), began))
     }
@@ -168,7 +183,7 @@ impl Watcher {
         let mut marks = self.marks.lock();
         if marks.remove_idle(idle)
             && let Some(fd) = fd
-            && let Err(error) = sys::unmark_file(self.events.as_fd(), fd)
+            && let Err(error) = self.groups.unmark_file(fd)
         {
             tracing::debug!("a file was not marked: {error}");
         }
@@ -191,33 +206,30 @@ impl Watcher {
 
     fn forget(&self, marks: &mut Marks) {
         marks.forget();
-        if let Err(error) = sys::unmark_files(self.events.as_fd()) {
+        if let Err(error) = self.groups.all().try_for_each(sys::unmark_files) {
             tracing::warn!("marks of files cannot be taken away: {error}");
         }
     }
 
-    /// What was changed since the last look; of each file once.
+    /// What was changed since the last look; of each file once, or twice in a subvolume.
     pub(super) fn look(&self, numbers: &Numbers, direct: u32) -> LocalChanges {
         let mut changes = LocalChanges::default();
-        let ready = {
-            let mut fds = [
-                PollFd::new(&self.events, PollFlags::IN),
-                PollFd::new(&self.mounts, PollFlags::PRI),
-            ];
-            let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-            match poll(&mut fds, Some(&now)) {
-                Ok(0) => return changes,
-                Ok(_) => fds.map(|fd| !fd.revents().is_empty()),
-                Err(_) => [true, true],
-            }
-        };
-        if ready[1] && self.mounts_changed() {
-            changes.anything = true;
-        }
-        if ready[0] {
-            self.read_all(numbers, direct, &mut changes);
+        let mut fds = self.sources(&self.mounts);
+        let polled = poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
+        let may_be_ready = |fd: &PollFd<'_>| polled.is_err() || is_ready(fd);
+        changes.anything = may_be_ready(&fds[0]) && self.mounts_changed();
+        let groups = fds[1..].iter().filter(|group| may_be_ready(group));
+        let groups: SmallVec<[_; 4]> = groups.map(AsFd::as_fd).collect();
+        if !groups.is_empty() {
+            self.read_all(&groups, numbers, direct, &mut changes);
         }
         changes
+    }
+
+    /// What tells of changes: the list of mounts, then each group.
+    fn sources<'a>(&'a self, mounts: &'a File) -> SmallVec<[PollFd<'a>; 8]> {
+        let groups = self.groups.all().map(|group| PollFd::from_borrowed_fd(group, PollFlags::IN));
+        [PollFd::new(mounts, PollFlags::PRI)].into_iter().chain(groups).collect()
     }
 
     /// Whether something was mounted or unmounted below the tree. A mark goes with its file system: what
@@ -230,29 +242,43 @@ impl Watcher {
         }
         *lines = now;
         drop(lines);
-        self.forget(&mut self.marks.lock());
+        let mut marks = self.marks.lock();
+        self.forget(&mut marks);
+        marks.forget_deleted();
         true
     }
 
-    fn read_all(&self, numbers: &Numbers, direct: u32, changes: &mut LocalChanges) {
-        let mut buffer = vec![0; FEW];
+    /// Whether a subvolume was deleted in which something was read. No event tells of its files, nor can their marks be
+    /// found any more, which keep its space from being freed.
+    fn subvolume_deleted(&self, event: &Event) -> bool {
+        let is_deleted =
+            |(_, file): &&Fid| event.mask & libc::FAN_DELETE != 0 && btrfs::is_root(file);
+        let Some((fsid, root)) = event.file.as_ref().filter(is_deleted) else { return false };
+        let mut marks = self.marks.lock();
+        let was_read =
+            btrfs::subvolume_of(root).is_some_and(|it| marks.remove_subvolume(*fsid, it));
+        if was_read {
+            self.forget(&mut marks);
+        }
+        was_read
+    }
+
+    fn read_all(
+        &self,
+        groups: &[BorrowedFd<'_>],
+        numbers: &Numbers,
+        direct: u32,
+        changes: &mut LocalChanges,
+    ) {
         let (mut others, mut own, mut used) = (HashMap::new(), HashMap::new(), HashMap::new());
         let mut directly = HashMap::new();
-        for _ in 0..MOST_READS {
-            let len = match sys::read(self.events.as_fd(), &mut buffer) {
-                Ok(0) => break,
-                Ok(len) => len,
-                Err(error) => {
-                    tracing::warn!("local changes cannot be read: {error}");
-                    changes.anything = true;
-                    break;
-                }
-            };
-            for event in sys::events(&buffer[..len]) {
+        for group in groups {
+            drain(*group, |event| {
                 let Some(event) = event else {
                     changes.anything = true;
-                    continue;
+                    return;
                 };
+                changes.anything |= self.subvolume_deleted(&event);
                 let is_own = u32::try_from(event.pid) == Ok(self.pid);
                 if let Some((fid, pid, bits)) = using(&event).filter(|_| !is_own) {
                     *used.entry((fid, pid)).or_insert(0) |= bits;
@@ -268,12 +294,7 @@ impl Watcher {
                     let so_far = by.entry(fid).or_insert((false, false));
                     *so_far = (so_far.0 | names, so_far.1 | itself);
                 }
-            }
-            // The kernel stops where the next one has no room, or there is none.
-            if len + LONGEST_EVENT <= buffer.len() {
-                break;
-            }
-            buffer.resize(MANY, 0);
+            });
         }
         if !own.is_empty() {
             self.own_at.store(milliseconds(), Ordering::Relaxed);
@@ -299,21 +320,16 @@ impl Watcher {
     /// The thread: waits for changes and requests.
     fn wait(&self, mounts: &File) {
         while !self.over.load(Ordering::Acquire) {
-            let ready = {
-                let mut fds = [
-                    PollFd::new(&self.knock, PollFlags::IN),
-                    PollFd::new(&self.events, PollFlags::IN),
-                    PollFd::new(mounts, PollFlags::PRI),
-                ];
-                match poll(&mut fds, None) {
-                    Ok(_) => fds.map(|fd| !fd.revents().is_empty()),
-                    Err(_) => continue, // interrupted
-                }
-            };
+            let mut fds = self.sources(mounts);
+            fds.push(PollFd::new(&self.knock, PollFlags::IN));
+            if poll(&mut fds, None).is_err() {
+                continue; // interrupted
+            }
+            fds.pop();
             self.serve_requests();
-            if ready[1] || ready[2] {
+            if fds.iter().any(is_ready) {
                 // Whoever serves requests looks after each.
-                if ready[2] || !self.is_busy() {
+                if is_ready(&fds[0]) || !self.is_busy() {
                     (self.wake.lock())();
                 }
                 self.pause(GATHERING);
@@ -341,10 +357,10 @@ impl Watcher {
             match request {
                 Request::Mark { door, done } => {
                     // Who asked waits for it.
-                    let _ = done.send(sys::mark_file_system(self.events.as_fd(), door.as_fd()));
+                    let _ = done.send(sys::mark_file_system(self.groups.common(), door.as_fd()));
                 }
                 Request::Unmark => {
-                    if let Err(error) = sys::unmark_file_systems(self.events.as_fd()) {
+                    if let Err(error) = sys::unmark_file_systems(self.groups.common()) {
                         tracing::warn!("marks of file systems cannot be taken away: {error}");
                     }
                 }
@@ -369,6 +385,30 @@ impl Watcher {
 impl std::fmt::Debug for Watcher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Watcher").field("place", &self.place).finish_non_exhaustive()
+    }
+}
+
+fn is_ready(fd: &PollFd<'_>) -> bool {
+    !fd.revents().is_empty()
+}
+
+/// Takes the events out of a group; `None` stands for those that were missed.
+fn drain(group: BorrowedFd<'_>, mut take: impl FnMut(Option<Event>)) {
+    let mut buffer = vec![0; FEW];
+    for _ in 0..MOST_READS {
+        let len = match sys::read(group, &mut buffer) {
+            Ok(len) => len,
+            Err(error) => {
+                tracing::warn!("local changes cannot be read: {error}");
+                return take(None);
+            }
+        };
+        sys::events(&buffer[..len]).into_iter().for_each(&mut take);
+        // The kernel stops where the next one has no room, or there is none.
+        if len + LONGEST_EVENT <= buffer.len() {
+            return;
+        }
+        buffer.resize(MANY, 0);
     }
 }
 
