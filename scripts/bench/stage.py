@@ -113,6 +113,11 @@ class Lab:
     def on(self, node, *words, **more):
         return self.run("exec", node, "--", *words, **more)
 
+    def with_devices(self, node, line):
+        """Runs a line of shell in a node, which meanwhile has the machine's loop devices."""
+        self.on(node, "sh", "-ec", f"""mkdir -p /run/devices; mount -t devtmpfs none /run/devices; mount --bind /run/devices /dev
+            {line}; umount /dev /run/devices""")
+
     def set_link(self, figures):
         """Of n2, once."""
         self.on("n2", sys.executable, str(HERE / "link.py"), *map(str, figures))
