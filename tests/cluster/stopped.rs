@@ -246,3 +246,22 @@ ask(one, 40); go_on(); input(); mmap.mmap(one, 0)[40 * 8192]"
     });
     all_recalls_were_answered(&cluster);
 }
+
+#[test]
+fn what_was_kept_back_waits_for_an_open_that_takes_long_after_a_restart() {
+    let cluster = Setup::nodes(2).mounted("hard").up();
+    let n2 = cluster.node(2);
+    n2.run("touch /data/f && mkfifo /run/mfs/go-on");
+    let program = "f = os.open('f', os.O_WRONLY); pause()
+os.write(f, b'text'); go_on(); os.fsync(f)";
+    let restart = || {
+        n2.kill_daemon();
+        // The looks of the laboratory wait for what n1 has kept back, so that its open is the first.
+        n2.start_failing("apply:Open=hold");
+        // It is made when n1 has stopped waiting for the file.
+        cluster.node(1).run("mkdir /mfs/n2/data/d");
+        n2.run("echo >/run/mfs/go-on");
+    };
+    run_until_asked(&cluster, &format!("{BEGIN}{program}"), || n2.stop(), restart);
+    assert_eq!(n2.run("cat /data/f"), "text");
+}

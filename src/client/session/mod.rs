@@ -53,8 +53,8 @@ pub const LOCK_WAIT: Duration = Duration::from_secs(10);
 /// The same where nearly as many wait there as may: those who queue here may want another lock, which is free by now.
 const CROWDED_LOCK_WAIT: Duration = Duration::from_millis(500);
 
-/// How long the server may take to open one file again, or to give one lock back. Nothing else goes on
-/// meanwhile, so one file that hangs must not hold up the rest for ever. Longer than it takes to revoke a lease.
+/// How long all else waits for the server to open one file again, or to give one lock back: one file that hangs must not hold up
+/// the rest for ever. Longer than it takes to revoke a lease.
 pub const RECLAIM_PATIENCE: Duration = Duration::from_secs(28);
 
 /// How long the server is asked to wait for a lock that is taken again in a new session. While mfsd was
@@ -372,6 +372,7 @@ impl Session {
             Class::Reclaim | Class::Control => self.limits.control,
             // All of one connection together are fewer than a server reads, or the returns of leases would stay unread.
             Class::Telling | Class::Deferred | Class::OpenAttr => self.limits.control.div_ceil(2),
+            Class::LateOpen => self.limits.control.div_ceil(8),
             // Each takes a slot, and unlocking needs one.
             Class::LockWait => self.limits.lock_waits.min(self.slots.count().div_ceil(2)),
             Class::Bulk | Class::SmallRead => self.limits.bulk,

@@ -12,6 +12,8 @@ const SMALL_READ: u32 = 4 << 10;
 pub(super) enum Class {
     /// Opening again and taking locks again in a new session; before everything else.
     Reclaim,
+    /// Opening again what has taken too long for that; beside everything else, and for as long as it takes.
+    LateOpen,
     /// Opens and locks that programs have already. They are told before a lease is returned, so they may not queue behind what
     /// waits for that.
     Telling,
@@ -35,8 +37,9 @@ pub(super) enum Class {
 // === impl Class ===
 
 impl Class {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Reclaim,
+        Self::LateOpen,
         Self::Telling,
         Self::Deferred,
         Self::OpenAttr,
@@ -52,7 +55,7 @@ impl Class {
         match self {
             Self::Control | Self::LockWait | Self::SmallRead | Self::Bulk => slots / 16,
             Self::Deferred => slots / 32,
-            Self::Reclaim | Self::Telling | Self::OpenAttr | Self::Pages => 0,
+            Self::Reclaim | Self::LateOpen | Self::Telling | Self::OpenAttr | Self::Pages => 0,
         }
     }
 

@@ -15,6 +15,9 @@ use crate::types::{
     OpenProof,
 };
 
+/// The deadline of a reopening passes once here and once at the server. Any further ETIMEDOUT is the file system's own.
+const MOST_TIMEOUTS: u8 = 2;
+
 /// Whether an open can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OpenState {
@@ -36,6 +39,8 @@ struct Remembered {
     access: Access,
     flags: OpenFlags,
     state: OpenState,
+    /// How often its reopening has timed out.
+    timeouts: u8,
     /// It is written and may be executed, which its home refuses as long as it is open (ETXTBSY).
     is_program: bool,
     locks: HeldLocks,
@@ -95,6 +100,9 @@ impl Opens {
     pub(super) fn set_state(&mut self, open: OpenId, state: OpenState) {
         if let Some(remembered) = self.table.get_mut(&open) {
             remembered.state = state;
+            if state == OpenState::Live {
+                remembered.timeouts = 0;
+            }
         }
     }
 
@@ -143,6 +151,18 @@ impl Opens {
     pub(super) fn may_linger(&self, open: OpenId) -> bool {
         let open = self.table.get(&open);
         open.is_some_and(|open| !open.is_program && open.locks.is_empty())
+    }
+
+    /// An open was not opened again in time. Whether that is to be asked for once more. Not if it may have locks: one that
+    /// reads and writes may have some under a lease, of which nothing is known here.
+    pub(super) fn be_late(&mut self, open: OpenId) -> bool {
+        self.table.get_mut(&open).is_some_and(|open| {
+            open.timeouts = open.timeouts.saturating_add(1);
+            open.state == OpenState::Reopening
+                && open.locks.is_empty()
+                && open.access != Access::ReadWrite
+                && open.timeouts <= MOST_TIMEOUTS
+        })
     }
 
     /// Notes what a request means by being made, whatever becomes of it: what it ends is not to be
@@ -261,6 +281,7 @@ impl Opens {
             access,
             flags,
             state: OpenState::Live,
+            timeouts: 0,
             is_program: access.writes() && may_be_executed(opened.entry.attr.mode),
             locks: HeldLocks::default(),
             writes_lost: false,

@@ -49,7 +49,7 @@ impl Session {
             out.push(Action::Note(Note::Resumed));
         }
         for id in self.requests.flying_on(lane) {
-            if let Some(Role::Reclaim(_)) = self.requests.get(id).map(|item| item.role) {
+            if self.requests.get(id).is_some_and(|item| item.class == Class::Reclaim) {
                 self.requests.set_deadline(id, Deadline::after(now, RECLAIM_PATIENCE));
             }
             self.send(now, id, welcome.epoch, true, out);
@@ -105,13 +105,15 @@ impl Session {
 
     /// Asks the server to open a file again under the same id, unless that is under way.
     pub(super) fn reopen(&mut self, open: OpenId) {
-        if self.opens.state(open) != Some(OpenState::Live) {
-            return;
+        if self.opens.state(open) == Some(OpenState::Live) {
+            self.queue_reopening(open, Class::Reclaim);
         }
+    }
+
+    fn queue_reopening(&mut self, open: OpenId, class: Class) {
         if let Some((caller, operation)) = self.opens.reopening(open) {
             self.opens.set_state(open, OpenState::Reopening);
-            let item =
-                Item::new(Ask::Operation(operation), caller, Class::Reclaim, Role::Reclaim(open));
+            let item = Item::new(Ask::Operation(operation), caller, class, Role::Reclaim(open));
             self.requests.queue(self.ids.draw(), item);
         }
     }
@@ -142,6 +144,10 @@ impl Session {
                         self.requests.queue(self.ids.draw(), item);
                     }
                 }
+            }
+            // What programs have written may be waiting for it. With a lock it cannot be late: the rest goes on now, and might take that.
+            Err(Errno::TimedOut) if self.opens.be_late(open) => {
+                self.queue_reopening(open, Class::LateOpen);
             }
             Err(errno) => {
                 // A program that believes it holds a lock must not go on when another holds it now.

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use super::nature;
+use super::nature::{self, Class};
 use super::requests::Role;
 use super::{Action, Ask, Lane, Note, Session};
 use crate::client::Answered;
-use crate::types::op::{Operation, Outcome};
+use crate::types::op::{Operation, Outcome, Release};
 use crate::types::{Errno, RequestId};
 use crate::wire::{Failure, ProtocolCode, Refusal, Reply};
 
@@ -80,6 +80,12 @@ impl Session {
                 nature::opens_of(operation).for_each(|open| self.lose(open, Errno::Io, out));
             }
             Role::GivenUp | Role::Cleanup | Role::Undo => {}
+            // Its Release may have overtaken it.
+            Role::Reclaim(open)
+                if item.class == Class::LateOpen && self.opens.state(open).is_none() =>
+            {
+                self.clean_up(item.caller, Release { open }.into());
+            }
             Role::Reclaim(open) => self.reclaimed(open, operation, answered.result.map(drop), out),
         }
     }

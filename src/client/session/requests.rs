@@ -83,6 +83,7 @@ impl Class {
         match self {
             Self::Bulk | Self::Pages => Lane::Bulk,
             Self::Reclaim
+            | Self::LateOpen
             | Self::Telling
             | Self::Deferred
             | Self::OpenAttr

@@ -84,7 +84,7 @@ impl Session {
                 (Class::LockWait, Role::Call { patience: Some(patience) }) => {
                     Some(LOCK_WAIT + patience)
                 }
-                (_, Role::Reclaim(_)) => Some(RECLAIM_PATIENCE),
+                (Class::Reclaim, _) => Some(RECLAIM_PATIENCE),
                 _ => None,
             };
             if let Some(patience) = patience {

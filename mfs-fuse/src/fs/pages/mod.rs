@@ -42,6 +42,9 @@ use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
 use self::locked::Locked;
 pub use self::unused::Unused;
 
+/// Far longer than a node that has begun anew waits for the mounts of before: one file that hangs is not to hold up all others.
+const LONGEST_SETTLING: Duration = Duration::from_secs(30);
+
 /// How many READs of one node's files wait for a lease at a time; those of files that are leased need not
 /// wait, and must not find all of the session's room taken.
 const MOST_WAITING: usize = 16;
@@ -386,12 +389,13 @@ impl Pages {
     }
 
     /// Says over `returns` when all that was stored into pages of a node's files under lost leases has been
-    /// written back.
+    /// written back, or the node waits for that no more.
     pub fn settle_before(self: &Arc<Self>, node: NodeId, returns: &Returns) {
         let (pages, returns) = (Arc::clone(self), returns.clone());
         self.unsettled.lock().insert(node);
         let settled = async move {
-            while pages.is_working(node) {
+            let until = since_boot() + LONGEST_SETTLING;
+            while pages.is_working(node) && since_boot() < until {
                 tokio::time::sleep(LEAST_WAIT).await;
             }
             returns.settled();

@@ -460,22 +460,37 @@ fn a_bulk_connection_of_another_session_is_cut_and_the_control_connection_greets
     assert!(world.server.opens.contains_key(&OpenId::FIRST));
 }
 
-#[test]
-fn a_file_that_hangs_when_it_is_opened_again_holds_up_the_rest_for_a_while_only() {
-    let mut world = opened(OpenFlags::empty());
+/// The server begins anew, and does not answer when a file is opened again. What becomes of something else, and of a write to it.
+fn after_hanging(access: Access, held: Option<SetLock>) -> [Result<(), Errno>; 2] {
+    let mut world = connected();
+    world.submit(Open { access, ..open(1, OpenFlags::empty()) });
+    world.run_dry();
+    if let Some(lock) = held {
+        world.submit(lock);
+        world.run_dry();
+    }
     world.restart();
     world.connect(Lane::Control);
     world.connect(Lane::Bulk);
-    let patient = world.submit_with(make_dir("d"), None);
-    let lost = world.submit_with(write(1), None);
-    world.lines.get_mut(&Lane::Control).unwrap().requests.clear(); // the server does not answer it
+    let asked = [world.submit_with(make_dir("d"), None), world.submit_with(write(1), None)];
+    world.lines.get_mut(&Lane::Control).unwrap().requests.clear();
     world.run_dry();
-    assert!(!world.answers.contains_key(&patient));
+    assert!(!world.answers.contains_key(&asked[0]));
     world.now += RECLAIM_PATIENCE;
     world.step(Event::Tick);
     world.run_dry();
-    assert_eq!(answer(&world, patient), Ok(()));
-    assert_eq!(answer(&world, lost), Err(Errno::Io));
+    asked.map(|id| answer(&world, id))
+}
+
+#[test]
+fn a_file_that_hangs_when_it_is_opened_again_holds_up_the_rest_for_a_while_only() {
+    assert_eq!(after_hanging(Access::Write, None), [Ok(()), Ok(())]);
+}
+
+#[test]
+fn such_a_file_is_lost_if_it_may_be_locked() {
+    assert_eq!(after_hanging(Access::Write, Some(lock(1, false))), [Ok(()), Err(Errno::Io)]);
+    assert_eq!(after_hanging(Access::ReadWrite, None), [Ok(()), Err(Errno::Io)]);
 }
 
 #[test]
