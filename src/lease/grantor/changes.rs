@@ -172,6 +172,7 @@ impl Grantor {
 
     pub(super) fn suspect_all(&mut self, now: Duration, out: &mut Vec<Action>) {
         self.readings.change_all();
+        self.expect_all(now);
         let all: Vec<_> = self.files.keys().map(|ino| (*ino, Leases::all())).collect();
         self.recall(now, None, &all, out);
     }

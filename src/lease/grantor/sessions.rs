@@ -12,10 +12,13 @@ use crate::types::{InodeNo, Leases, SessionId};
 /// What a client that greets again has not done with by forgetting it: it has yet to tell its opens, and to send what it has kept back.
 const LASTING: Leases = Leases::HANDLE.union(Leases::WRITE_BEHIND);
 
+/// So many leases are returned in far less than the patience with a session.
+pub(super) const MANY: usize = 10_000;
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct SessionState {
     heard: Duration,
-    /// Until when data that it has asked for or is sending may be under way.
+    /// Until when data that it has asked for or is sending may be under way, or very many leases.
     carries_until: Duration,
     /// Until when it was not its fault that it returned nothing.
     excused: Duration,
@@ -168,6 +171,19 @@ impl Grantor {
         })
     }
 
+    /// The files on which a session holds leases.
+    pub fn files_held_by(&self, session: SessionId) -> impl Iterator<Item = InodeNo> {
+        self.sessions.get(&session).into_iter().flat_map(|state| state.files.keys()).copied()
+    }
+
+    /// The sessions that lose all their leases by a tick at `now`.
+    pub fn lapsing(&self, now: Duration) -> impl Iterator<Item = SessionId> {
+        let lapsed = self.sessions.iter().filter(move |(_, state)| {
+            now >= state.heard + self.terms.term && (state.cut || !state.files.is_empty())
+        });
+        lapsed.map(|(session, _)| *session)
+    }
+
     pub(super) fn attach(&mut self, now: Duration, session: SessionId, out: &mut Vec<Action>) {
         let state = self.sessions.entry(session).or_insert_with(|| SessionState::new(now));
         state.heard = now;
@@ -207,7 +223,16 @@ impl Grantor {
 
     pub(super) fn carry(&mut self, now: Duration, session: SessionId) {
         if let Some(state) = self.sessions.get_mut(&session) {
-            (state.heard, state.carries_until) = (now, now + self.terms.term);
+            state.heard = now;
+            state.carries_until = state.carries_until.max(now + self.terms.term);
+        }
+    }
+
+    /// All leases are asked for. If they are very many, even who has few must queue to return them.
+    pub(super) fn expect_all(&mut self, now: Duration) {
+        if self.len() > MANY {
+            let until = now + self.terms.longest_patience();
+            self.sessions.values_mut().for_each(|state| state.carries_until = until);
         }
     }
 
@@ -340,11 +365,7 @@ impl Grantor {
     /// Takes what is held by sessions of which nothing was heard for a term: their clients have stopped
     /// using it before, as they count from when they sent.
     pub(super) fn lapse(&mut self, now: Duration, out: &mut Vec<Action>) {
-        let term = self.terms.term;
-        let lapsed = self.sessions.iter().filter(|(_, state)| {
-            now >= state.heard + term && (state.cut || !state.files.is_empty())
-        });
-        for session in lapsed.map(|(session, _)| *session).collect::<Vec<_>>() {
+        for session in self.lapsing(now).collect::<Vec<_>>() {
             let Some(state) = self.sessions.get_mut(&session) else { continue };
             let files = state.clear();
             if state.cut {

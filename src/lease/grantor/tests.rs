@@ -362,3 +362,21 @@ fn who_returns_a_file_that_a_recall_names_twice_is_not_cut_off() {
         assert_eq!(grantor.step(at(7), Event::Tick), []);
     }
 }
+
+#[test]
+fn very_many_leases_may_take_longer_to_come_back() {
+    let cut_at = |files: usize| {
+        let terms = Terms { term: TERM, patience: at(4), files_per_session: files };
+        let (mut grantor, session) = (Grantor::new(terms, None), session(1));
+        grantor.step(at(0), Event::Attached(session));
+        for ino in (1..=files as u64).filter_map(InodeNo::new) {
+            grantor.hold(at(0), session, (ino, Leases::ATTRIBUTES));
+        }
+        grantor.step(at(0), Event::Overflowed);
+        (1..100).find(|second| {
+            grantor.step(at(*second), Event::Heard(session));
+            grantor.step(at(*second), Event::Tick) == [Action::Cut(session)]
+        })
+    };
+    assert_eq!([sessions::MANY, sessions::MANY + 1].map(cut_at), [Some(4), Some(16)]);
+}

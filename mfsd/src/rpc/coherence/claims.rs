@@ -97,14 +97,12 @@ impl Claims {
         }
     }
 
-    /// Gives up those of the files (`None`: of all) that nobody else remembers or changes.
-    pub(super) fn free(&mut self, files: Option<&[InodeNo]>, grantor: &Grantor) {
+    /// Gives up those of the files that nobody else remembers or changes.
+    pub(super) fn free(&mut self, files: &[InodeNo], grantor: &Grantor) {
         if self.files.is_empty() {
             return;
         }
-        let all = || self.files.iter().map(|(ino, _)| *ino).collect();
-        let files: Vec<InodeNo> = files.map_or_else(all, <[InodeNo]>::to_vec);
-        for ino in files {
+        for &ino in files {
             let claims = [Claim::Contents, Claim::Name].map(|claim| (ino, claim));
             if !claims.iter().any(|claim| self.files.contains(claim)) {
                 continue;

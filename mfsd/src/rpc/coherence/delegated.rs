@@ -36,13 +36,12 @@ impl Coherence {
 // === impl Delegated ===
 
 impl Delegated {
-    /// Takes out those of the files (`None`: of all) that nobody relies on.
-    pub(super) fn free(&mut self, files: Option<&[InodeNo]>, grantor: &Grantor) -> Vec<Guard> {
+    /// Takes out those of the files that nobody relies on.
+    pub(super) fn free(&mut self, files: &[InodeNo], grantor: &Grantor) -> Vec<Guard> {
         if self.0.is_empty() {
             return Vec::new();
         }
-        let files = files.map_or_else(|| self.0.keys().copied().collect(), <[InodeNo]>::to_vec);
-        let free = files.into_iter().filter(|ino| !grantor.is_held(*ino, DELEGATED));
+        let free = files.iter().copied().filter(|ino| !grantor.is_held(*ino, DELEGATED));
         free.filter_map(|ino| self.0.remove(&ino)).flatten().collect()
     }
 }

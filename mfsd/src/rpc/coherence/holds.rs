@@ -180,7 +180,7 @@ impl ReadingHold<'_> {
             let Inner { claims, grantor, .. } = &mut *inner;
             let refused = wishes.iter().zip(&granted).filter(|(_, granted)| granted.is_empty());
             let refused: SmallVec<[InodeNo; 3]> = refused.map(|((ino, _), _)| *ino).collect();
-            claims.free(Some(&refused), grantor);
+            claims.free(&refused, grantor);
         }
         let is_kept_back = granted.last() == Some(&Leases::WRITE_BEHIND);
         let surplus = match (guard, wishes.last()) {
@@ -219,7 +219,7 @@ impl ReadingHold<'_> {
         let holds = || !grantor.held(session, ino).is_empty();
         if !is_settled && !holds() {
             grantor.end_reading(reading);
-            claims.free(Some(&[ino]), grantor);
+            claims.free(&[ino], grantor);
             return Leases::DATA_ONCE;
         }
         let granted = grantor.grant_data(clock::since_boot(), session, reading, fill, ino, writes);

@@ -146,16 +146,14 @@ impl KeptBack {
         self.count.store(self.files.len() + self.directories.len(), Ordering::Release);
     }
 
-    /// Takes out the guards of those of the files (`None`: of all) that nobody holds the lease on any more.
-    pub(super) fn free(&mut self, files: Option<&[InodeNo]>, grantor: &Grantor) -> Vec<Guard> {
+    /// Takes out the guards of those of the files that nobody holds the lease on any more.
+    pub(super) fn free(&mut self, files: &[InodeNo], grantor: &Grantor) -> Vec<Guard> {
         if self.files.is_empty() && self.directories.is_empty() {
             return Vec::new();
         }
-        let all = || self.files.keys().chain(&self.directories).copied().collect();
-        let files: Vec<InodeNo> = files.map_or_else(all, <[InodeNo]>::to_vec);
         let is_free = |ino: &InodeNo| !grantor.is_held(*ino, Leases::WRITE_BEHIND);
         let mut guards = Vec::new();
-        for ino in files.into_iter().filter(is_free) {
+        for ino in files.iter().copied().filter(is_free) {
             let guard = self.files.remove(&ino);
             if guard.is_some() || self.directories.remove(&ino) {
                 self.told.remove(ino);

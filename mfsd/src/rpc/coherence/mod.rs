@@ -375,30 +375,9 @@ impl Inner {
             Event::Done(id) => self.grantor.files_of(*id),
             _ => SmallVec::new(),
         };
-        let returned = match &event {
-            Event::Change { .. }
-            | Event::Lasting { .. }
-            | Event::Fill { .. }
-            | Event::Extend { .. }
-            | Event::Done(_)
-            | Event::Heard(_)
-            | Event::Carried(_)
-            | Event::Excused(_)
-            | Event::Greeted(_) => Some(Vec::new()),
-            Event::Returned(_, _, files) => Some(files.iter().map(|(ino, _)| *ino).collect()),
-            Event::Noticed(files) | Event::Told(_, files) => {
-                Some(files.iter().map(|(ino, _)| *ino).collect())
-            }
-            Event::Closed(_, (ino, _)) => Some(vec![*ino]),
-            Event::Attached(_)
-            | Event::Left(_)
-            | Event::Cut(_)
-            | Event::Overflowed
-            | Event::Tick => None,
-        };
-        // Time passes often, and seldom takes a lease away.
-        let before = matches!(event, Event::Tick).then(|| self.grantor.len());
-        for action in self.grantor.step(clock::since_boot(), event) {
+        let now = clock::since_boot();
+        let at_stake = self.at_stake(now, &event);
+        for action in self.grantor.step(now, event) {
             match action {
                 Action::Recall(session, id, files) => {
                     m::SERVER_RECALLS.add(files.len() as u64);
@@ -416,16 +395,33 @@ impl Inner {
                 }
             }
         }
-        let freed = if before == Some(self.grantor.len()) {
-            Vec::new()
-        } else {
-            self.claims.free(returned.as_deref(), &self.grantor);
-            self.free_guards(returned.as_deref())
-        };
-        if !done.is_empty() {
-            self.claims.free(Some(&done), &self.grantor);
+        self.claims.free(&at_stake, &self.grantor);
+        self.claims.free(&done, &self.grantor);
+        Stepped { freed: self.free_guards(&at_stake), admitted, at_once }
+    }
+
+    /// The files that may need no claim or guard after an event. Every request waits while they are looked at.
+    fn at_stake(&self, now: Duration, event: &Event) -> Vec<InodeNo> {
+        let held_by = |session| self.grantor.files_held_by(session);
+        match event {
+            Event::Change { .. }
+            | Event::Lasting { .. }
+            | Event::Fill { .. }
+            | Event::Extend { .. }
+            | Event::Done(_)
+            | Event::Heard(_)
+            | Event::Carried(_)
+            | Event::Excused(_)
+            | Event::Greeted(_)
+            | Event::Cut(_)
+            | Event::Overflowed => Vec::new(),
+            Event::Returned(_, _, files) | Event::Noticed(files) | Event::Told(_, files) => {
+                files.iter().map(|(ino, _)| *ino).collect()
+            }
+            Event::Closed(_, (ino, _)) => vec![*ino],
+            Event::Attached(session) | Event::Left(session) => held_by(*session).collect(),
+            Event::Tick => self.grantor.lapsing(now).flat_map(held_by).collect(),
         }
-        Stepped { freed, admitted, at_once }
     }
 
     /// Asks a session for leases over its newest stream. Without one it has forgotten them, and says so by

@@ -92,7 +92,7 @@ impl Coherence {
         for ino in &evicted {
             inner.guards.enter(*ino).spared = true;
         }
-        let freed = inner.free_guards(Some(&evicted));
+        let freed = inner.free_guards(&evicted);
         drop(inner);
         drop(freed);
         self.step(Event::Noticed(evicted.iter().map(|ino| (*ino, Leases::HANDLE)).collect()));
@@ -224,11 +224,9 @@ impl Inner {
     }
 
     /// After leases were returned or lost: the guards that nothing needs any more, to be dropped without the
-    /// lock. `None`: of all files.
-    pub(super) fn free_guards(&mut self, given: Option<&[InodeNo]>) -> Vec<Guard> {
-        let all = || self.guards.files.keys().copied().collect();
-        let files: Vec<InodeNo> = given.map_or_else(all, <[InodeNo]>::to_vec);
-        let freed = files.into_iter().filter_map(|ino| self.guards.free(ino, &self.grantor));
+    /// lock.
+    pub(super) fn free_guards(&mut self, given: &[InodeNo]) -> Vec<Guard> {
+        let freed = given.iter().filter_map(|ino| self.guards.free(*ino, &self.grantor));
         let mut freed: Vec<_> = freed.collect();
         freed.append(&mut self.kept_back.free(given, &self.grantor));
         freed.append(&mut self.delegated.free(given, &self.grantor));
@@ -283,7 +281,7 @@ impl Drop for GuardHold<'_> {
         if let Some(guarded) = inner.guards.files.get_mut(&self.ino) {
             guarded.answers -= 1;
         }
-        let freed = inner.free_guards(Some(&[self.ino]));
+        let freed = inner.free_guards(&[self.ino]);
         drop(inner);
         drop(freed);
     }
