@@ -12,7 +12,7 @@ use foldhash::HashMap;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use smallvec::SmallVec;
 
-use super::{Claim, Claimed, Of, Table, Whole, bits, open, part_of};
+use super::{Claim, Claimed, Of, SLICES, Table, Whole, bits, open, part_of, slice_of};
 use crate::clock;
 use crate::sync::Mutex;
 use crate::types::{Incarnation, InodeNo};
@@ -33,11 +33,12 @@ struct Given {
     file: File,
     /// Whose claims are this one's.
     by: u32,
-    /// By part, what each claim has set in its filter, which cannot take one back by itself.
+    /// By part, what each claim has set in its filters, which cannot take one back by themselves.
     claims: Mutex<HashMap<(usize, Claim), Claims>>,
 }
 
-type Claims = SmallVec<[u32; 4]>;
+/// The slice and the bits of each.
+type Claims = SmallVec<[(u8, u32); 2]>;
 
 // === impl Consent ===
 
@@ -108,13 +109,13 @@ impl Consent {
 
     /// Somebody is about to remember something of a file, or to change it.
     pub fn claim(&self, ino: InodeNo, claim: Claim) {
-        self.change(ino, claim, |claims| claims.push(bits(ino)));
+        self.change(ino, claim, |claims| claims.push((slice_of(ino), bits(ino))));
     }
 
     /// Nobody does any more.
     pub fn disclaim(&self, ino: InodeNo, claim: Claim) {
         self.change(ino, claim, |claims| {
-            if let Some(at) = claims.iter().position(|other| *other == bits(ino)) {
+            if let Some(at) = claims.iter().position(|other| *other == (slice_of(ino), bits(ino))) {
                 claims.swap_remove(at);
             }
         });
@@ -125,8 +126,18 @@ impl Consent {
         let mut parts = given.claims.lock();
         let claims = parts.entry((part_of(ino), claim)).or_default();
         change(claims);
+        let mut slices = [0; SLICES];
+        claims.iter().for_each(|(slice, bits)| slices[usize::from(*slice)] |= bits);
+        for (slice, files) in (0..).zip(slices) {
+            let word = given.table.slice(ino, claim.into(), slice);
+            let claimed = Claimed { by: given.by, files }.into();
+            // Mostly one differs, and a store costs many loads.
+            if word.load(SeqCst) != claimed {
+                word.store(claimed, SeqCst);
+            }
+        }
         let claimed =
-            Claimed { by: given.by, files: claims.iter().fold(0, |all, bits| all | bits) };
+            Claimed { by: given.by, files: slices.iter().fold(0, |all, bits| all | bits) };
         if claims.is_empty() {
             parts.remove(&(part_of(ino), claim));
         }

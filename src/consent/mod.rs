@@ -12,7 +12,8 @@
 //!
 //! Files are told apart by their numbers, and those of one part count as one: what is taken for claimed goes through
 //! mfsd, and what is taken for changed is not remembered. Claims last long and are more than there are parts, so each part has a
-//! Bloom filter of them (B. H. Bloom, Space/time trade-offs in hash coding with allowable errors, 1970).
+//! Bloom filter of them (B. H. Bloom, Space/time trade-offs in hash coding with allowable errors, 1970). Beyond some 100,000 claims
+//! that says yes too often, so each eighth of a part has one, too. They lie behind all that earlier builds know of the table.
 //!
 //! One mount of the node has the right to this, by a lock on the table; others ask for everything.
 
@@ -33,6 +34,9 @@ use crate::words::Mapping;
 
 /// Into how many parts the files are divided.
 const PARTS: usize = 32_768;
+
+/// Into how many slices the files of a part are divided.
+const SLICES: usize = 8;
 
 /// Set in every filter of claims that is not empty. Daemons of earlier builds count claims in that word, and their mounts take
 /// all but 0 for claimed: each is safe with the other.
@@ -79,7 +83,10 @@ enum Of {
     End,
 }
 
-const WORDS: usize = Whole::End as usize + PARTS * Of::End as usize;
+/// Where the words of the slices begin: for each part those of its contents, then those of its names.
+const SLICED: usize = Whole::End as usize + PARTS * Of::End as usize;
+
+const WORDS: usize = SLICED + PARTS * Table::CLAIMS.len() * SLICES;
 
 /// A word of claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +127,21 @@ impl Table {
         self.0.word(Whole::End as usize + part * Of::End as usize + word as usize)
     }
 
+    /// The slices of a word of claims ([`Claimed`]). Each counts only if it is by the daemon that the word is by.
+    fn slice(&self, ino: InodeNo, word: Of, slice: u8) -> &AtomicU64 {
+        let nth = part_of(ino) * Self::CLAIMS.len() + word as usize;
+        self.0.word(SLICED + nth * SLICES + usize::from(slice))
+    }
+
+    /// Whether a file may be claimed, by one of [`Self::CLAIMS`].
+    fn is_claimed(&self, ino: InodeNo, word: Of) -> bool {
+        let part = Claimed::from(self.part(ino, word).load(Ordering::SeqCst));
+        part.has(ino) && {
+            let slice = Claimed::from(self.slice(ino, word, slice_of(ino)).load(Ordering::SeqCst));
+            slice.by != part.by || slice.has(ino)
+        }
+    }
+
     /// Gives these words this value in all parts.
     fn fill(&self, words: &[Of], value: u64) {
         for part in 0..PARTS {
@@ -155,7 +177,12 @@ const fn part_of(ino: InodeNo) -> usize {
     (ino.get() % PARTS as u64) as usize
 }
 
-/// What a file sets in the filter of its part: three of 31.
+/// By other digits than its part and its [`bits`].
+const fn slice_of(ino: InodeNo) -> u8 {
+    (ino.get() / PARTS as u64 / 31_u64.pow(3) % SLICES as u64) as u8
+}
+
+/// What a file sets in the filters of its part and its slice: three of 31.
 fn bits(ino: InodeNo) -> u32 {
     let rest = ino.get() / PARTS as u64;
     [1, 31, 31 * 31].iter().fold(FILTER, |bits, digit| bits | 1 << (rest / digit % 31))
@@ -215,11 +242,23 @@ mod tests {
             numbers.filter_map(|number| InodeNo::new(spread.hash_one(number)))
         };
         let refused = |numbers| files(numbers).filter(|ino| mount.begin(&[*ino]).is_none()).count();
-        files(0..131_072).for_each(|ino| mfsd.claim(ino, Claim::Contents));
-        assert!(refused(200_000..210_000) < 600, "{} of 10,000", refused(200_000..210_000));
-        files(10_000..131_072).for_each(|ino| mfsd.disclaim(ino, Claim::Contents));
+        files(0..524_288).for_each(|ino| mfsd.claim(ino, Claim::Contents));
+        assert!(refused(600_000..610_000) < 200, "{} of 10,000", refused(600_000..610_000));
+        files(10_000..524_288).for_each(|ino| mfsd.disclaim(ino, Claim::Contents));
         assert_eq!(refused(0..10_000), 10_000, "no claim goes with another");
         assert!(refused(10_000..20_000) < 50);
+    }
+
+    #[test]
+    fn slices_do_not_count_under_a_daemon_that_knows_of_none() {
+        let runtime = tempfile::tempdir().unwrap();
+        let (mfsd, mount) = both(runtime.path());
+        mfsd.claim(ONE, Claim::Contents);
+        mfsd.disclaim(ONE, Claim::Contents);
+        let table = Table::of(&open(runtime.path(), false).unwrap()).unwrap();
+        let claimed = Claimed { by: 2, files: bits(ONE) };
+        table.part(ONE, Of::Contents).store(claimed.into(), Ordering::SeqCst);
+        assert!(mount.begin(&[ONE]).is_none());
     }
 
     #[test]

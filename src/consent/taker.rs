@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use rustix::fs::FlockOperation;
 use smallvec::SmallVec;
 
-use super::{Claimed, Of, Table, Whole, open};
+use super::{Of, Table, Whole, open};
 use crate::types::{Incarnation, InodeNo};
 
 /// The right to change what nobody has claimed. A process has it once, as long as [`Self::is_valid`]: who closes the table
@@ -83,7 +83,7 @@ impl DirectChanges {
 
     fn is_free(&self, ino: InodeNo, of: &[Of]) -> bool {
         // In this order: a new daemon makes all claims 0 after it has forbidden everything.
-        of.iter().all(|claims| !Claimed::from(self.table.part(ino, *claims).load(SeqCst)).has(ino))
+        of.iter().all(|claims| !self.table.is_claimed(ino, *claims))
             && self.table.whole(Whole::Closed).load(SeqCst) == 0
     }
 
