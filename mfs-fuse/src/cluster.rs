@@ -266,6 +266,7 @@ async fn open_directly(
         local: mfs::config::Local::Any, // that concerns who is served
         hidden_dirs: vec![settings.state_dir.clone()],
         hidden_paths: settings.hidden.clone(),
+        watched_files: None,
     };
     let keys =
         ExportKeys { seal: *settings.seal.as_bytes(), inode_numbers: *settings.inodes.as_bytes() };

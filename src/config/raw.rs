@@ -49,6 +49,8 @@ pub(super) struct Export {
     pub(super) local: Option<Spanned<String>>,
     /// What peers do not see.
     pub(super) hidden: Option<Vec<Spanned<String>>>,
+    /// Most files that mounts may remember.
+    pub(super) watched_files: Option<Spanned<i64>>,
 }
 
 /// `[peer.NAME]`

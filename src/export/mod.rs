@@ -125,6 +125,8 @@ pub struct ExportSettings {
     pub hidden_dirs: Vec<PathBuf>,
     /// Files and directories that are hidden themselves; they need not exist.
     pub hidden_paths: Vec<PathBuf>,
+    /// Most files of which local writes are noticed at a time; `None`: by the memory of this machine.
+    pub watched_files: Option<usize>,
 }
 
 /// The keys of an export; both outlive a restart.
@@ -190,6 +192,7 @@ pub enum ExportError {
 pub struct Export {
     tree: Arc<Tree>,
     read_only: bool,
+    watched_files: Option<usize>,
     squash: Squash,
     local: Local,
 }
@@ -258,8 +261,8 @@ impl Export {
             abilities,
             root,
         };
-        let ExportSettings { read_only, squash, local, .. } = *settings;
-        Ok(Self { tree: Arc::new(tree), read_only, squash, local })
+        let ExportSettings { read_only, watched_files, squash, local, .. } = *settings;
+        Ok(Self { tree: Arc::new(tree), read_only, watched_files, squash, local })
     }
 
     /// Whether local processes use the tree through mounts of mfs alone, and what a client's own kernel lets its users do
@@ -361,6 +364,7 @@ impl ExportSettings {
             id: ExportId::FIRST,
             path: path.into(),
             read_only: false,
+            watched_files: None,
             squash: Squash::default(),
             local: Local::Any,
             hidden_dirs: Vec::new(),

@@ -16,10 +16,12 @@ const LIST: &str = "/proc/thread-self/mountinfo";
 pub(super) type Device = (u32, u32);
 
 /// One line of `/proc/self/mountinfo` (proc(5)), as far as it matters here.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct MountLine {
     /// The mount's id, which `statx(2)` and `name_to_handle_at(2)` also give; reused after unmounting.
     pub(super) id: u64,
+    /// That of the mount that it is mounted on.
+    pub(super) parent: u64,
     /// That of its file system.
     pub(super) device: Device,
     /// The directory of its file system that is mounted; not "/" for a bind mount of a part.
@@ -82,7 +84,8 @@ impl MountLine {
     pub(super) fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = line.split(|byte| *byte == b' ');
         let id = std::str::from_utf8(fields.next()?).ok()?.parse().ok()?;
-        let (major, minor) = std::str::from_utf8(fields.nth(1)?).ok()?.split_once(':')?;
+        let parent = std::str::from_utf8(fields.next()?).ok()?.parse().ok()?;
+        let (major, minor) = std::str::from_utf8(fields.next()?).ok()?.split_once(':')?;
         let device = (major.parse().ok()?, minor.parse().ok()?);
         let root = unescape(fields.next()?);
         let place = PathBuf::from(OsString::from_vec(unescape(fields.next()?)));
@@ -91,7 +94,7 @@ impl MountLine {
         let fs_type = String::from_utf8_lossy(&unescape(rest.next()?)).into_owned();
         let _source = rest.next()?;
         let super_options = String::from_utf8_lossy(rest.next().unwrap_or_default()).into_owned();
-        Some(Self { id, device, root, place, fs_type, options, super_options })
+        Some(Self { id, parent, device, root, place, fs_type, options, super_options })
     }
 
     /// Whether a peer may go in. Not into views of the kernel, not into a mount of mfs (a tree never

@@ -353,8 +353,7 @@ fn leases_on_what_was_removed_are_given_back() {
 fn old_files_make_room_for_new_ones() {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n2.run("echo 400 >/run/marks && mount --bind /run/marks /proc/sys/fs/fanotify/max_user_marks");
-    n2.configure("");
+    n2.configure("[export]\nwatched_files = 200");
     n2.run("cd /data && mkdir old new && touch $(seq -f old/%g 300) $(seq -f new/%g 10)");
     let asks = |directory| requests_of(n1, directory, "stat *; stat *", "stat *");
     assert!(asks("/mfs/n2/data/old") >= 100, "there is room for 200");
@@ -367,4 +366,31 @@ fn an_own_file_is_opened_for_writing_without_asking_however_often() {
     let line = r#"python3 -Ic 'opens = [open("f", "a") for _ in range(900)]' || exit"#;
     let sent = requests_of(cluster.node(1), "/mfs/n1/data", &format!("touch f; {line}"), line);
     assert!(sent < 50, "{sent} requests");
+}
+
+#[test]
+fn a_mount_at_the_home_costs_nothing_where_nobody_has_looked() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("cd /data && mkdir -p far/away $(seq -f tree/%g 100) && echo under >far/away/f");
+    let walk = || requests_of(n1, "/mfs/n2/data", ":", "ls -l; ls -lR tree");
+    eventually("the tree is remembered", LONG, || walk() == 0);
+    let (mount, unmount) = (
+        "mount -t tmpfs none /data/far/away && echo over >/data/far/away/f",
+        "umount -l /data/far/away",
+    );
+    for change in [mount, unmount] {
+        n2.run(change);
+        // Its answer comes behind all recalls.
+        n1.run("touch /mfs/n2/data/tree/1");
+        let sent = walk();
+        assert!(sent < 20, "{sent} requests after {change}");
+    }
+    for (change, text) in [(":", "under"), (mount, "over"), (unmount, "under")] {
+        n2.run(change);
+        for node in [n1, n2] {
+            let read = || node.try_run("cd /mfs/n2/data/far && ls -lR >/dev/null && cat away/f");
+            eventually(text, LONG, || read().stdout.trim() == text);
+        }
+    }
 }

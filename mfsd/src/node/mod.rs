@@ -127,8 +127,7 @@ impl Node {
             without: config.without.clone(),
         };
         let me = identity.node();
-        let terms = (config.export.squash, config.export.local);
-        let served = parts::open_export(&export, terms, me)
+        let served = parts::open_export(&export, &config.export, me)
             .await
             .with_context(|| config.place_of("export.path"))?;
         served.inherit(daemon.take_inherited());

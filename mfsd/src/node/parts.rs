@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context;
-use mfs::config::{Local, Squash};
+use mfs::config::{ExportConfig, Squash};
 use mfs::export::{self, Abilities, Export, ExportKeys, ExportSettings, FdBudget, Pool};
 use mfs::identity::Identity;
 use mfs::membership::Member;
@@ -46,19 +46,20 @@ const DESCRIPTORS_PER_PEER: usize = 65_536;
 /// Opens the tree that is served. Blocks, so it runs on a thread for that.
 pub(super) async fn open_export(
     export: &MountExport,
-    (squash, local): (Squash, Local),
+    config: &ExportConfig,
     home: NodeId,
 ) -> anyhow::Result<Export> {
     let settings = ExportSettings {
         id: ExportId::FIRST,
         path: export.path.clone(),
         read_only: export.read_only,
-        squash: match squash {
+        squash: match config.squash {
             // Whose root is trusted, `Node::trusts_root_of` says.
             Squash::Root | Squash::None => export::Squash::UntrustedRoot,
             Squash::All => export::Squash::All,
         },
-        local,
+        local: config.local,
+        watched_files: config.watched_files,
         hidden_dirs: vec![export.state_dir.clone()],
         hidden_paths: export.hidden.clone(),
     };

@@ -45,7 +45,8 @@ impl Default for Limits {
             lock_wait: Duration::from_secs(30),
             greeting: Duration::from_secs(10),
             patience: Duration::from_secs(4),
-            leased_files: 200_000,
+            // More than a mount remembers: at this limit nothing makes room.
+            leased_files: 600_000,
             guarded_files: 3_072,
         }
     }

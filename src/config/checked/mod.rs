@@ -75,6 +75,8 @@ pub struct ExportConfig {
     pub local: Local,
     /// What peers do not see; absolute paths.
     pub hidden: Vec<PathBuf>,
+    /// Most files that all mounts together may remember; `None`: by the memory of this machine.
+    pub watched_files: Option<usize>,
 }
 
 /// Which users of a peer become the anonymous one.
@@ -150,6 +152,7 @@ impl Default for Config {
             export: ExportConfig {
                 path: PathBuf::from("/"),
                 read_only: false,
+                watched_files: None,
                 squash: Squash::Root,
                 local: Local::Any,
                 hidden: Vec::new(),
@@ -341,6 +344,8 @@ impl Check<'_> {
                 .option(raw.local.as_ref(), |text| parse_local(text))?
                 .unwrap_or(defaults.local),
             hidden: self.list(raw.hidden.as_ref(), |text| parse_path(text))?,
+            watched_files: self
+                .option(raw.watched_files.as_ref(), |count| parse_watched(*count))?,
         })
     }
 }
@@ -380,6 +385,11 @@ fn parse_name(text: &str) -> Result<NodeName, String> {
 
 fn parse_feature(text: &str) -> Result<KernelFeature, String> {
     text.parse().map_err(|e: crate::types::KernelFeatureError| e.to_string())
+}
+
+fn parse_watched(count: i64) -> Result<usize, String> {
+    let count = usize::try_from(count).ok().filter(|count| (100..=1_000_000).contains(count));
+    count.ok_or_else(|| "so many files cannot be watched: use 100 to 1000000".to_owned())
 }
 
 fn parse_number(number: i64) -> Result<NodeNumber, String> {

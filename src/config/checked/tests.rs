@@ -36,6 +36,7 @@ fn everything_that_can_be_said() {
             squash = "all"
             local = "mfs-only"
             hidden = ["/srv/data/private"]
+            watched_files = 500_000
             [peer.beta]
             trust_root = true
         "#,
@@ -51,6 +52,7 @@ fn everything_that_can_be_said() {
     assert_eq!(config.seeds[..2], ["beta", "10.0.0.3:7231"]);
     assert_eq!(config.seeds.len(), 6);
     assert!(!config.beacon && config.export.read_only);
+    assert_eq!(config.export.watched_files, Some(500_000));
     assert_eq!(config.export.squash, Squash::All);
     assert_eq!(config.export.local, Local::MfsOnly);
     assert_eq!(config.export.hidden, [Path::new("/srv/data/private")]);
@@ -109,6 +111,7 @@ fn wrong_values_are_refused_by_line_and_with_a_remedy() {
         ("[export]\nsquash = \"root_squash\"", 2, "\"root\", \"all\" or \"none\""),
         ("[export]\nlocal = \"none\"", 2, "write \"any\", \"strict\" or \"mfs-only\""),
         ("[export]\nhidden = [\"x\"]", 2, "write it from / on"),
+        ("[export]\nwatched_files = -1", 2, "use 100 to 1000000"),
         ("[peer.Beta]\ntrust_root = true", 1, "beginning with a letter"),
         ("name = ", 1, ""),
         ("\n\"", 2, ""),

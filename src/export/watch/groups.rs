@@ -39,10 +39,10 @@ pub(super) enum Marked {
 // === impl Groups ===
 
 impl Groups {
-    /// Nothing is marked yet.
-    pub(super) fn new() -> io::Result<Self> {
+    /// With this one for nearly all, in which nothing is marked yet.
+    pub(super) fn new(common: OwnedFd) -> Self {
         let (others, subvolumes) = Default::default();
-        Ok(Self { common: sys::group()?, others, subvolumes })
+        Self { common, others, subvolumes }
     }
 
     /// The one for the marks of file systems.

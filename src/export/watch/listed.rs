@@ -66,7 +66,9 @@ impl Tree {
         }
         let file = self.file_id(node).ok()?;
         let Node::File(found) = node else { return None };
-        let mut since = watcher.marks().lock().file_system(found.mount.key.fs)??;
+        let (marks, key) = (watcher.marks().lock(), found.mount.key);
+        let mut since = marks.file_system(key.fs)?.filter(|_| marks.visits.has_mount(key))?;
+        drop(marks);
         if changes_by_writing(found.kind().ok()?) {
             since = since.max(watcher.mark_file(ino, &file, found, reading.began)?);
         }

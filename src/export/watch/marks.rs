@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use foldhash::{HashMap, HashSet};
 
+use super::visits::Visits;
 use crate::clock;
 use crate::export::mounts::FsKey;
 use crate::types::{FileId, InodeNo};
@@ -43,6 +44,7 @@ pub(super) struct Marks {
     candidates: Vec<(u64, InodeNo)>,
     /// How many shares of the files were given.
     turn: u64,
+    pub(super) visits: Visits,
 }
 
 /// The files that were told last to make room.
@@ -106,6 +108,7 @@ impl Marks {
             leaving: Leaving::default(),
             candidates: Vec::new(),
             turn: 0,
+            visits: Visits::default(),
         }
     }
 
@@ -183,6 +186,13 @@ impl Marks {
         let mark = self.files.get_mut(&ino)?;
         mark.used = mark.used.max(began);
         Some(mark.since)
+    }
+
+    /// No more than so many files are to be watched from now on. Whether that is fewer than before.
+    pub(super) fn narrow(&mut self, most: usize) -> bool {
+        let before = self.most;
+        self.most = before.min(most);
+        most < before
     }
 
     /// Whether no more files can be watched.
@@ -296,6 +306,7 @@ impl Marks {
         self.subvolumes.clear();
         self.files.clear();
         self.candidates.clear();
+        self.visits = Visits::default();
     }
 
     /// The marks of all file systems are taken away.

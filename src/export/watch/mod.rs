@@ -17,13 +17,16 @@ mod groups;
 mod kinds;
 mod listed;
 mod marks;
+mod room;
 mod sys;
 #[cfg(test)]
 mod tests;
+mod visits;
 mod watcher;
 
 use std::mem::MaybeUninit;
 use std::os::fd::AsFd;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,7 +35,8 @@ use rustix::fs::{OFlags, RawDir};
 use super::file_id::FileRef;
 use super::mounts::{MountKey, reopen};
 use super::numbers::Identity;
-use super::tree::Node;
+use super::sys::KernelHandle;
+use super::tree::{Node, Tree};
 use super::{Export, btrfs};
 use crate::clock;
 use crate::types::op::Entry;
@@ -144,7 +148,7 @@ impl Export {
     pub fn number_of_name(&self, parent: &FileId, name: &FileName) -> Option<InodeNo> {
         match self.tree.reach(parent).ok()? {
             Node::File(parent) => {
-                self.tree.number_of_name(&parent, name, super::tree::Tree::step_permitted).ok()
+                self.tree.number_of_name(&parent, name, Tree::step_permitted).ok()
             }
             Node::Barred(_) => None,
         }
@@ -176,7 +180,8 @@ impl Export {
         let watcher = Some(Arc::clone(watcher));
         let mut watched = Watched { watcher, began, looked: began, is_strict, covered: Vec::new() };
         for (file, kind) in files {
-            if self.cover(&watched, file, *kind).is_some()
+            let enters = *kind == Some(FileKind::Directory);
+            if self.cover(&watched, file, *kind, enters).is_some()
                 && let Some(ino) = self.number_of(file)
             {
                 watched.covered.push(ino);
@@ -193,7 +198,7 @@ impl Export {
         if watched.has_listed(attr.ino) {
             return true;
         }
-        match self.cover(watched, file, Some(attr.kind)) {
+        match self.cover(watched, file, Some(attr.kind), false) {
             None => false,
             Some(since) if since <= watched.looked && !watched.is_strict => true,
             Some(_) => match self.look_again(file, attr) {
@@ -226,6 +231,15 @@ impl Export {
         if watcher.unmark_all(idle, || !interest.in_anything()) {
             return 0;
         }
+        // With very many that takes longer than until the next call.
+        if !watcher.is_thinning.swap(true, Ordering::AcqRel) {
+            self.thin_out(watcher, interest);
+            watcher.is_thinning.store(false, Ordering::Release);
+        }
+        watcher.marks().lock().len()
+    }
+
+    fn thin_out(&self, watcher: &Watcher, interest: &dyn Interest) {
         let mut files = watcher.marks().lock().idle_share();
         let asked = files.len();
         files.retain(|idle| !interest.in_file(idle.ino));
@@ -233,7 +247,6 @@ impl Export {
             files = watcher.marks().lock().idle_files();
         }
         self.unmark_unwanted(watcher, &files, interest);
-        watcher.marks().lock().len()
     }
 
     /// Frees the room of the files that are watched no more.
@@ -272,12 +285,19 @@ impl Export {
         }
     }
 
-    /// Since when all changes of a file are noticed; `None` if they are not.
-    fn cover(&self, watched: &Watched, file: &FileId, kind: Option<FileKind>) -> Option<u64> {
+    /// Since when all changes of a file are noticed; `None` if they are not. Who `enters` it looks at the names in it.
+    fn cover(
+        &self,
+        watched: &Watched,
+        file: &FileId,
+        kind: Option<FileKind>,
+        enters: bool,
+    ) -> Option<u64> {
         let watcher = watched.watcher.as_ref()?;
         let FileRef::Handle(mount, handle) = self.tree.seal.unseal(file).ok()? else {
             return None;
         };
+        self.visit(watcher, mount, enters.then_some(&handle))?;
         let since = self.cover_file_system(watcher, mount)?;
         if let Some(subvolume) = btrfs::subvolume_of(&handle)
             && !watcher.marks().lock().use_subvolume(mount.fs, subvolume)
@@ -303,6 +323,25 @@ impl Export {
         Some(since.max(marked))
     }
 
+    /// Notes that a reading is in a mount, and perhaps in a directory there. `None` if the mount is gone.
+    fn visit(
+        &self,
+        watcher: &Watcher,
+        key: MountKey,
+        directory: Option<&KernelHandle>,
+    ) -> Option<()> {
+        let mut marks = watcher.marks().lock();
+        if let Some(directory) = directory {
+            marks.visits.enter(directory);
+        }
+        if !marks.visits.has_mount(key) {
+            drop(marks);
+            let mount = self.tree.mounts.find(key).ok()?;
+            watcher.marks().lock().visits.add_mount(key, mount.id());
+        }
+        Some(())
+    }
+
     fn cover_file_system(&self, watcher: &Watcher, key: MountKey) -> Option<u64> {
         let decided = watcher.marks().lock().file_system(key.fs);
         decided.unwrap_or_else(|| {
@@ -311,7 +350,7 @@ impl Export {
                 watcher.refuse(key.fs, mount.handles()?, "it may have the UUID of another");
                 return None;
             }
-            watcher.mark_file_system(key.fs, mount.handles()?)
+            watcher.mark_file_system(&mount)
         })
     }
 
@@ -344,12 +383,8 @@ impl Export {
 
     /// What was changed locally since the last call, and by the process `direct` (0: none) apart from that. Does not wait.
     pub fn local_changes(&self, direct: u32) -> LocalChanges {
-        let look = |watcher: &Arc<Watcher>| watcher.look(&self.tree.numbers, direct);
-        let changes = self.tree.watch.0.get().map(look).unwrap_or_default();
-        if changes.anything {
-            self.tree.mounts.look_at_options();
-        }
-        changes
+        let Tree { numbers, mounts, watch, .. } = &*self.tree;
+        watch.0.get().map(|watcher| watcher.look(numbers, mounts, direct)).unwrap_or_default()
     }
 
     /// Begins to notice local changes, if this kernel lets it: has `wake` called whenever there are some to
@@ -362,7 +397,8 @@ impl Export {
             return watcher.set_wake(wake);
         }
         let place = self.tree.mounts.place().to_path_buf();
-        match Watcher::start(place, wake) {
+        let most = self.watched_files.unwrap_or_else(room::by_memory);
+        match Watcher::start(place, most, wake) {
             // Called once at a time, by whoever composes the daemon.
             Ok(watcher) => drop(self.tree.watch.0.set(watcher)),
             Err(error) => tracing::warn!("local changes cannot be noticed: {error}"),

@@ -47,7 +47,20 @@ const INFO_HEAD_LEN: usize = 4;
 /// (`fs.fanotify.max_queued_events`, 16,384): more is an overflow, which says that anything may have
 /// happened.
 pub(super) fn group() -> io::Result<OwnedFd> {
-    let flags = libc::FAN_CLASS_NOTIF
+    group_with(0)
+}
+
+/// One whose marks do not count for `fs.fanotify.max_user_marks`.
+///
+/// # Errors
+/// EPERM without CAP_SYS_ADMIN in the first user namespace.
+pub(super) fn uncounted_group() -> io::Result<OwnedFd> {
+    group_with(libc::FAN_UNLIMITED_MARKS)
+}
+
+fn group_with(more: c_uint) -> io::Result<OwnedFd> {
+    let flags = more
+        | libc::FAN_CLASS_NOTIF
         | libc::FAN_CLOEXEC
         | libc::FAN_NONBLOCK
         | libc::FAN_REPORT_DFID_NAME_TARGET;

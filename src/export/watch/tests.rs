@@ -9,7 +9,6 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::marks::Marks;
 use super::*;
-use crate::export::mounts::FsKey;
 use crate::export::{Abilities, ExportKeys, ExportSettings, FdBudget, OpenMap};
 use crate::types::op::{Directory, Entry, Lookup, MakeDir, ReadDir};
 use crate::types::{Caller, NodeId};
@@ -101,7 +100,7 @@ impl Lab {
     fn await_unmarking(&self) {
         let other = Self::new();
         let door = std::fs::File::open(other.dir.path()).unwrap();
-        assert!(self.watcher().mark_file_system(FsKey(0), door.as_fd()).is_some());
+        assert!(self.watcher().ask_for_mark(door.as_fd()).is_ok());
     }
 
     fn shell(&self, work: &str) {

@@ -3,8 +3,9 @@
 //! File systems are marked by that thread, since those that serve files have not the right to.
 //!
 //! Lock order; `wake` is taken without the others:
-//!   `Watcher::marks`
-//!     `Watcher::requests`, or that of `Groups`
+//!   `Watcher::mounted`
+//!     `Watcher::marks`
+//!       `Watcher::requests`, or that of `Groups`
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -20,20 +21,16 @@ use smallvec::SmallVec;
 use super::groups::{Groups, Marked};
 use super::marks::{Idle, Marks};
 use super::sys::{self, Event, Fid};
-use super::{Changed, LocalChanges, Used, kinds};
+use super::visits::Mounted;
+use super::{Changed, LocalChanges, Used, kinds, room};
 use crate::clock::since_boot;
 use crate::export::btrfs;
 use crate::export::mountinfo::{self, MountLine};
-use crate::export::mounts::{FsKey, path_of};
+use crate::export::mounts::{FsKey, Mount, Mounts, path_of};
 use crate::export::numbers::{Identity, Numbers};
 use crate::export::tree::Found;
-use crate::procfs;
 use crate::sync::Mutex;
 use crate::types::{FileId, InodeNo};
-
-/// Most files of which writes are noticed: each stays in memory meanwhile, with about a KiB. Not more than
-/// half of what the user may have marks, since others need some, too.
-const MOST_FILES: usize = 131_072;
 
 /// How long the thread lets changes gather. A process that writes without pause would wake it for each;
 /// meanwhile the kernel makes one event of all changes of one name.
@@ -62,11 +59,13 @@ pub(super) struct Watcher {
     mounts: File,
     place: PathBuf,
     /// What was mounted below the tree.
-    lines: Mutex<Vec<MountLine>>,
+    mounted: Mutex<Mounted>,
     marks: Mutex<Marks>,
     requests: Mutex<Vec<Request>>,
     knock: OwnedFd,
     over: AtomicBool,
+    /// Somebody takes away the marks that nobody wants.
+    pub(super) is_thinning: AtomicBool,
     /// Of this process.
     pid: u32,
     /// When this process found changes of its own, in milliseconds.
@@ -86,16 +85,25 @@ enum Request {
 
 impl Watcher {
     /// Begins to notice; nothing is marked yet. `wake` is called by a thread of its own when there is
-    /// something to be read. The tree lies at `place`.
-    pub(super) fn start(place: PathBuf, wake: Box<dyn Fn() + Send>) -> std::io::Result<Arc<Self>> {
+    /// something to be read. The tree lies at `place`; of so many files at `most` writes are noticed.
+    pub(super) fn start(
+        place: PathBuf,
+        most: usize,
+        wake: Box<dyn Fn() + Send>,
+    ) -> std::io::Result<Arc<Self>> {
+        let (common, most) = match sys::uncounted_group() {
+            Ok(group) => (group, most),
+            Err(_) => (sys::group()?, most.min(room::if_counted())),
+        };
         let watcher = Arc::new(Self {
-            groups: Groups::new()?,
+            groups: Groups::new(common),
             mounts: mountinfo::open()?,
-            lines: Mutex::new(mounts_below(&place)?),
-            marks: Mutex::new(Marks::new(most_files())),
+            mounted: Mutex::new(Mounted::new(mounts_below(&place)?)),
+            marks: Mutex::new(Marks::new(most)),
             place,
             requests: Mutex::default(),
             knock: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+            is_thinning: AtomicBool::new(false),
             over: AtomicBool::new(false),
             pid: std::process::id(),
             own_at: AtomicU64::new(0),
@@ -125,8 +133,9 @@ impl Watcher {
         &self.marks
     }
 
-    /// Marks the file system that `door` lies in. Since when it is watched; `None` if it cannot be.
-    pub(super) fn mark_file_system(&self, fs: FsKey, door: BorrowedFd<'_>) -> Option<u64> {
+    /// Marks the file system of a mount. Since when it is watched; `None` if it cannot be.
+    pub(super) fn mark_file_system(&self, mount: &Mount) -> Option<u64> {
+        let (fs, door) = (mount.key.fs, mount.handles()?);
         let marked = btrfs::top_level(door).and_then(|whole| {
             let door = whole.as_ref().map_or(door, AsFd::as_fd);
             let fsid = kinds::watchable(door)?;
@@ -134,7 +143,10 @@ impl Watcher {
             self.ask_for_mark(door)
         });
         marked.inspect_err(|error| self.refuse(fs, door, &error.to_string())).ok()?;
-        Some(self.marks.lock().add_file_system(fs))
+        let mut marks = self.marks.lock();
+        // With every mark, which goes when that is unmounted: all may have been forgotten since the reading was noted.
+        marks.visits.add_mount(mount.key, mount.id());
+        Some(marks.add_file_system(fs))
     }
 
     /// The file system that `door` lies in cannot be watched.
@@ -167,6 +179,13 @@ impl Watcher {
             Ok(Marked::AsBefore) => {}
             Ok(Marked::FirstOf(fsid)) => {
                 marks.expect(fsid, found.mount.key.fs);
+                // This thread has not the right to make an uncounted group.
+                let most = room::if_counted();
+                if marks.narrow(most) {
+                    tracing::info!(
+                        "with subvolumes of Btrfs mounts may remember {most} files, half of fs.fanotify.max_user_marks"
+                    );
+                }
                 self.knock();
             }
             Err(error) => {
@@ -174,6 +193,7 @@ impl Watcher {
                 return None;
             }
         }
+        marks.visits.add_mount(found.mount.key, found.mount.id());
         Some(marks.add_file(ino, file.clone(), began))
     }
 
@@ -212,12 +232,12 @@ impl Watcher {
     }
 
     /// What was changed since the last look; of each file once, or twice in a subvolume.
-    pub(super) fn look(&self, numbers: &Numbers, direct: u32) -> LocalChanges {
+    pub(super) fn look(&self, numbers: &Numbers, mounts: &Mounts, direct: u32) -> LocalChanges {
         let mut changes = LocalChanges::default();
         let mut fds = self.sources(&self.mounts);
         let polled = poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
         let may_be_ready = |fd: &PollFd<'_>| polled.is_err() || is_ready(fd);
-        changes.anything = may_be_ready(&fds[0]) && self.mounts_changed();
+        changes.anything = may_be_ready(&fds[0]) && self.mounts_changed(mounts);
         let groups = fds[1..].iter().filter(|group| may_be_ready(group));
         let groups: SmallVec<[_; 4]> = groups.map(AsFd::as_fd).collect();
         if !groups.is_empty() {
@@ -232,16 +252,19 @@ impl Watcher {
         [PollFd::new(mounts, PollFlags::PRI)].into_iter().chain(groups).collect()
     }
 
-    /// Whether something was mounted or unmounted below the tree. A mark goes with its file system: what
+    /// Whether something was mounted or unmounted below the tree, where that matters. A mark goes with its file system: what
     /// is mounted there now is marked anew before anything is read in it.
-    fn mounts_changed(&self) -> bool {
+    fn mounts_changed(&self, mounts: &Mounts) -> bool {
         let now = mounts_below(&self.place).unwrap_or_default();
-        let mut lines = self.lines.lock();
-        if *lines == now {
+        if self.mounted.lock().is(&now) {
             return false;
         }
-        *lines = now;
-        drop(lines);
+        mounts.look_at_options();
+        let visited = self.marks.lock().visits.mounts();
+        let has_entered = |directory: &_| self.marks.lock().visits.has_entered(directory);
+        if !self.mounted.lock().change(&self.place, now, &visited, has_entered) {
+            return false;
+        }
         let mut marks = self.marks.lock();
         self.forget(&mut marks);
         marks.forget_deleted();
@@ -368,7 +391,8 @@ impl Watcher {
         }
     }
 
-    fn ask_for_mark(&self, door: BorrowedFd<'_>) -> std::io::Result<()> {
+    /// Has the thread mark a file system, after all that it was asked for before.
+    pub(super) fn ask_for_mark(&self, door: BorrowedFd<'_>) -> std::io::Result<()> {
         let door = rustix::io::fcntl_dupfd_cloexec(door, 0)?;
         let (done, answer) = mpsc::channel();
         self.requests.lock().push(Request::Mark { door, done });
@@ -444,12 +468,6 @@ fn touched(event: Event, own: bool) -> impl Iterator<Item = (Fid, (bool, bool))>
     };
     let file = file.filter(|_| changed).map(|file| (file, (removed_directory, true)));
     parent.map(|parent| (parent, (true, false))).into_iter().chain(file)
-}
-
-fn most_files() -> usize {
-    let limit = procfs::read("/proc/sys/fs/fanotify/max_user_marks");
-    let limit = limit.ok().and_then(|text| text.trim().parse::<usize>().ok());
-    limit.map_or(MOST_FILES, |limit| MOST_FILES.min(limit / 2))
 }
 
 fn mounts_below(place: &PathBuf) -> std::io::Result<Vec<MountLine>> {
