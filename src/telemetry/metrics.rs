@@ -255,7 +255,7 @@ metrics! {
     /// Files and directories open through the mount.
     MOUNT_OPENS: Gauge = "mfs_mount_opens",
         Gauge, Count, Stable, Mount;
-    /// About what the names and attributes take that a mount remembers; 128 MiB at most.
+    /// About what the names and attributes take that a mount remembers; 256 MiB at most.
     MOUNT_CACHE_BYTES: Gauge = "mfs_mount_cache_bytes",
         Gauge, Bytes, Experimental, Mount;
     /// Files the kernel holds in mind: their lookup count is above 0.

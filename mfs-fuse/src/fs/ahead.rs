@@ -4,7 +4,7 @@
 //! A directory is listed again only when four times as many names were missed, or a moment after it was listed to its end:
 //! where others change it all the time, so that nothing of it is remembered for long, listing it costs no more than what
 //! was missed. Of a large directory little more than four entries are fetched for each name that was missed, and 108,544 in
-//! all: a fixed number, about what a home lets be remembered. One of more than 8 MiB is not listed at all:
+//! all: a fixed number, about what any mount can remember. One of more than 8 MiB is not listed at all:
 //! it is likely to hold several times as many, and whoever picks names there would want few of those that come first.
 //!
 //! Of the own node (dfsa=1), too, only mfsd says when something changes. So what is read of it again and again is listed

@@ -433,7 +433,9 @@ impl Memory {
         if !self.files.contains_key(&ino) {
             line_up(&mut self.order, &self.files, ino);
         }
-        self.files.entry(ino).or_default()
+        // Else what is listed ahead of who walks a large tree would go before all that he has left behind.
+        let new = || Box::new(Remembered { used: true, ..Remembered::default() });
+        self.files.entry(ino).or_insert_with(new)
     }
 
     fn forget(&mut self, ino: InodeNo) {

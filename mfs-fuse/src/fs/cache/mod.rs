@@ -42,7 +42,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::{self, since_boot};
 use mfs::sync::{Mutex, RwLock};
@@ -69,8 +69,8 @@ use super::later::Later;
 use super::pages::{Key, Pages};
 use super::write_behind::WriteBehind;
 
-/// Most bytes that are remembered of all nodes together, beside the contents of files; see [`FILE_BYTES`].
-const LIMIT: usize = 128 << 20;
+/// So many bytes are forgotten at a time: to tell the kernel of that wakes a thread.
+const EVICTED: usize = 128 << 10;
 
 /// About what is remembered of a file with its name, and what stays however much the kernel forgets.
 const FILE_BYTES: usize = 1 << 10;
@@ -161,9 +161,9 @@ impl Cache {
     /// Forgets the oldest where too much is remembered. To be called after something was added.
     pub fn trim(&self) {
         let nodes = self.nodes.read();
-        evict_beyond(nodes.values(), LIMIT);
-        let contents = |node: &Arc<NodeCache>| node.content_bytes.load(Relaxed);
         let room = self.room.lock().0.max(room::LEAST);
+        evict_beyond(nodes.values(), room::for_attributes(room));
+        let contents = |node: &Arc<NodeCache>| node.content_bytes.load(Relaxed);
         while nodes.values().map(contents).sum::<usize>() > room {
             let Some(largest) = nodes.values().max_by_key(|node| contents(node)) else { return };
             if !largest.evict_contents() {
@@ -275,6 +275,7 @@ impl LeaseKeeper for Cache {
         changed.for_each(|(home, _)| self.growing.follow((node, *home)));
         let returns = self.returns.read().get(&node).cloned();
         let mut handles = returns.clone().map(|way| HandleRecall::new(self, recall.id, way));
+        let lent_files: HashSet<_> = lent.iter().map(|(ino, _)| *ino).collect();
         let given_back = recall.files.iter().filter_map(|(ino, leases)| {
             let key = (node, *ino);
             // Without a way back there is no session that anything could be held in.
@@ -292,7 +293,7 @@ impl LeaseKeeper for Cache {
                 let written_at_once =
                     written.is_empty() || self.give_back_kept(key, recall.id, returns);
                 let later = |at_once, what| if at_once { Leases::empty() } else { what };
-                let attributes_at_once = lent.iter().all(|(other, _)| other != ino);
+                let attributes_at_once = !lent_files.contains(ino);
                 let place_at_once = followed.iter().all(|(other, _)| other != ino);
                 later(pages_at_once, pages)
                     | later(opens_at_once, opens)
@@ -341,7 +342,12 @@ impl LeaseKeeper for Cache {
 fn evict_beyond<'a>(nodes: impl IntoIterator<Item = &'a Arc<NodeCache>> + Clone, limit: usize) {
     let bytes = |node: &&Arc<NodeCache>| node.bytes.load(Relaxed);
     while nodes.clone().into_iter().map(|node| bytes(&node)).sum::<usize>() > limit {
-        if !nodes.clone().into_iter().max_by_key(bytes).is_some_and(|largest| largest.evict()) {
+        if !nodes
+            .clone()
+            .into_iter()
+            .max_by_key(bytes)
+            .is_some_and(|largest| largest.evict(EVICTED))
+        {
             return;
         }
     }

@@ -216,8 +216,11 @@ impl NodeCache {
                 inner.holder.recall(*ino, *leases);
                 inner.memory.drop_under(*ino, *leases);
                 if leases.contains(Leases::ATTRIBUTES) {
-                    lent.push((*ino, inner.lent.take(*ino)));
+                    let (numbers, before) = (inner.lent.take(*ino), named.len());
                     named.extend(inner.names.of(clock::now(), *ino).map(|at| (*ino, at.clone())));
+                    if !numbers.is_empty() || named.len() > before {
+                        lent.push((*ino, numbers));
+                    }
                 }
                 if leases.contains(Leases::HANDLE) {
                     inner.sweep.lose(now, *ino);
@@ -230,9 +233,6 @@ impl NodeCache {
                     }
                 }
             }
-            lent.retain(|(ino, numbers)| {
-                !numbers.is_empty() || named.iter().any(|(file, _)| file == ino)
-            });
             Outstanding { lent, named, followed }
         })
     }
@@ -298,17 +298,22 @@ impl NodeCache {
         self.is_granting() && self.inner.lock().missed.get(&directory).is_some_and(Missed::is_due)
     }
 
-    /// Forgets what was used longest ago; `false` if nothing is left.
-    pub(super) fn evict(&self) -> bool {
-        let evicted = self.with(|inner| {
-            let ino = inner.memory.evict()?;
-            let all = Leases::ATTRIBUTES | Leases::DIRECTORY | Leases::HANDLE | Leases::PLACE;
-            inner.holder.release(ino, all);
-            inner.spare.push(ino);
-            Some(inner.lent.take(ino))
+    /// Forgets about so many bytes of what was used longest ago; `false` if nothing was left.
+    pub(super) fn evict(&self, bytes: usize) -> bool {
+        let (mut is_any, mut lent) = (false, Vec::new());
+        self.with(|inner| {
+            let left = inner.memory.bytes().saturating_sub(bytes);
+            while inner.memory.bytes() > left
+                && let Some(ino) = inner.memory.evict()
+            {
+                let all = Leases::ATTRIBUTES | Leases::DIRECTORY | Leases::HANDLE | Leases::PLACE;
+                inner.holder.release(ino, all);
+                inner.spare.push(ino);
+                lent.extend(inner.lent.take(ino));
+                is_any = true;
+            }
         });
-        let is_any = evicted.is_some();
-        self.kernel.ask_again(evicted.into_iter().flatten().collect(), || {});
+        self.kernel.ask_again(lent, || {});
         is_any
     }
 

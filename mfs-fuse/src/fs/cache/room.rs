@@ -1,4 +1,4 @@
-//! How much memory the contents of files may take here.
+//! How much memory the contents of files may take here, and their names and attributes.
 
 /// What they may take in any case.
 pub(super) const LEAST: usize = 64 << 20;
@@ -13,6 +13,12 @@ pub(super) fn room(meminfo: &str, left: Option<usize>, taken: usize) -> usize {
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<usize>().ok());
     let available = kib.unwrap_or(0).saturating_mul(1 << 10).min(left.unwrap_or(usize::MAX));
     (available.saturating_add(taken) / PART).max(LEAST)
+}
+
+/// Most bytes of names and attributes of all nodes together, beside so much [`room`]: for 110,000 files in any case, and for
+/// twice as many where 8 GiB are free. With more a mount whose kernel knows a million files would not stay below a gibibyte.
+pub(super) fn for_attributes(room: usize) -> usize {
+    (room / 8).clamp(128 << 20, 256 << 20)
 }
 
 /// Most bytes of a file that is fetched whole for who reads all over it, where one file may take `share`, which is half of [`room`].

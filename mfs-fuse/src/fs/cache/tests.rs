@@ -394,11 +394,14 @@ fn the_oldest_is_evicted_and_what_is_used_stays() {
     }
     assert!(node.attr(NOW, ino(2)).is_some());
     let full = node.bytes.load(std::sync::atomic::Ordering::Relaxed);
-    assert!(node.evict());
-    assert!(node.attr(NOW, ino(2)).is_some());
-    assert_eq!(node.attr(NOW, ino(3)), None);
+    assert!(node.evict(1));
+    assert_eq!(node.attr(NOW, ino(2)), None, "the others may have been fetched ahead");
+    assert!(node.attr(NOW, ino(3)).is_some());
+    assert!(node.evict(1));
+    assert!(node.attr(NOW, ino(3)).is_some());
+    assert_eq!(node.attr(NOW, ino(4)), None);
     assert!(node.bytes.load(std::sync::atomic::Ordering::Relaxed) < full);
-    while node.evict() {}
+    while node.evict(1) {}
     assert_eq!(node.bytes.load(std::sync::atomic::Ordering::Relaxed), 0);
 }
 

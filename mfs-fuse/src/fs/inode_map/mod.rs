@@ -15,6 +15,7 @@
 
 mod lengths;
 mod outdated;
+mod shards;
 mod unmade;
 
 use std::collections::HashMap;
@@ -27,6 +28,8 @@ use mfs::sync::Mutex;
 use mfs::telemetry::instruments::Held;
 use mfs::telemetry::metrics::MOUNT_INODES;
 use mfs::types::{Attr, FileId, FileKind, FileName, InodeNo, NodeId};
+
+use self::shards::Shards;
 
 /// What an inode number of this mount stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -67,8 +70,8 @@ pub struct InodeMap {
 
 #[derive(Debug, Default)]
 struct Inner {
-    by_number: foldhash::HashMap<InodeNo, Known>,
-    by_subject: foldhash::HashMap<Arc<Subject>, InodeNo>,
+    by_number: Shards<InodeNo, Known>,
+    by_subject: Shards<Arc<Subject>, InodeNo>,
     /// Where the kernel has directories.
     by_place: HashMap<(InodeNo, FileName), InodeNo>,
     /// Numbers that programs see of subjects with other ones, and of how many.
