@@ -113,6 +113,16 @@ class Lab:
     def on(self, node, *words, **more):
         return self.run("exec", node, "--", *words, **more)
 
+    def requests(self, node):
+        """How many its mount has sent."""
+        return sum(json.loads(self.on(node, "mfs", "stats", "--json"))["mounts"][0]["metrics"].get("mfs_client_requests_sent_total", {}).values())
+
+    def timed(self, node, directory, line):
+        """The milliseconds and requests that a line of shell takes."""
+        before = self.requests(node)
+        began, ended = self.on(node, "sh", "-ec", f"cd {directory}; date +%s%N; {line} >/dev/null; date +%s%N", timeout=300).split()
+        return (int(ended) - int(began)) / 1e6, self.requests(node) - before
+
     def with_devices(self, node, line):
         """Runs a line of shell in a node, which meanwhile has the machine's loop devices."""
         self.on(node, "sh", "-ec", f"""mkdir -p /run/devices; mount -t devtmpfs none /run/devices; mount --bind /run/devices /dev
