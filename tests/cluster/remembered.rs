@@ -349,6 +349,26 @@ fn leases_on_what_was_removed_are_given_back() {
     eventually("they are given back", LONG, || leases() < 100);
 }
 
+/// They are more than its home frees in one step.
+#[test]
+fn thousands_of_leases_go_with_their_mount() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let figure = |name: &str| n2.daemon_figures()[name].as_u64().expect("a count");
+    n2.run("cd /data && seq 3000 | xargs touch && echo text >last");
+    let (leave, die) = (|| drop(n1.run("umount /mfs && mount /mfs")), || n1.kill());
+    for go in [&leave as &dyn Fn(), &die] {
+        eventually("they are leased", LONG, || {
+            n1.run("cd /mfs/n2/data && ls -l && cat last");
+            figure("mfs_server_leases") > 3_000 && figure("mfs_server_files_guarded") > 0
+        });
+        go();
+        eventually("they are free", LONG, || {
+            figure("mfs_server_leases") < 100 && figure("mfs_server_files_guarded") == 0
+        });
+    }
+}
+
 #[test]
 fn old_files_make_room_for_new_ones() {
     let cluster = Setup::nodes(2).up();

@@ -47,6 +47,9 @@ const SOFTWARE: &str = concat!("mfsd ", env!("CARGO_PKG_VERSION"));
 /// lets a remote one wait for half of this on average.
 const TICK: Duration = Duration::from_millis(50);
 
+/// The same while the leases of a session that is gone are freed in steps: enough to answer who has waited for one.
+const TICK_WHILE_FREEING: Duration = Duration::from_millis(1);
+
 /// How often the tree lets go of what nothing uses.
 const REST: Duration = Duration::from_secs(5);
 
@@ -209,6 +212,9 @@ impl<T: Tree> FilesService<T> {
                     self.tick();
                     self.forget_parked();
                     self.dispatch.tree.make_room(Arc::<Coherence>::clone(&self.dispatch.coherence));
+                    if self.dispatch.coherence.is_freeing() {
+                        ticks.reset_after(TICK_WHILE_FREEING);
+                    }
                 }
                 _ = rests.tick() => {
                     self.dispatch.review_beside();

@@ -71,7 +71,7 @@ pub enum Event {
     Returned(SessionId, RecallId, Vec<Touch>),
     /// A session has closed a file that it held this on.
     Closed(SessionId, Touch),
-    /// A session has ended by its client's own word: it holds nothing any more.
+    /// A session has ended by its client's own word: it uses nothing any more. Of very many leases the next ticks free the rest.
     Left(SessionId),
     /// A session was ended by the server: its client may use what it holds until its term is over.
     Cut(SessionId),

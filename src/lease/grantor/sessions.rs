@@ -15,6 +15,9 @@ const LASTING: Leases = Leases::HANDLE.union(Leases::WRITE_BEHIND);
 /// So many leases are returned in far less than the patience with a session.
 pub(super) const MANY: usize = 10_000;
 
+/// On so many files a session that is gone loses its leases in one step, for which all others wait: some milliseconds.
+pub(super) const FREED_AT_ONCE: usize = 1024;
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct SessionState {
     heard: Duration,
@@ -24,6 +27,8 @@ pub(super) struct SessionState {
     excused: Duration,
     /// The server ended it, or it did not answer: it holds what it holds until its term is over.
     cut: bool,
+    /// Its client has ended it, so that its term need not be waited for.
+    left: bool,
     files: BTreeMap<InodeNo, Since>,
     /// What it was asked for and has not returned, and by which recalls; never more than it holds.
     recalled: BTreeMap<InodeNo, SmallVec<[(RecallId, Leases); 1]>>,
@@ -60,6 +65,7 @@ impl SessionState {
             carries_until: Duration::ZERO,
             excused: Duration::ZERO,
             cut: false,
+            left: false,
             files: BTreeMap::new(),
             recalled: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -176,10 +182,18 @@ impl Grantor {
         self.sessions.get(&session).into_iter().flat_map(|state| state.files.keys()).copied()
     }
 
-    /// The sessions that lose all their leases by a tick at `now`.
+    /// Those of them that are freed by the next step, if it leaves or lapses: first of all what it is asked for.
+    pub fn next_to_free(&self, session: SessionId) -> BTreeSet<InodeNo> {
+        let Some(state) = self.sessions.get(&session) else { return BTreeSet::new() };
+        let others = state.files.keys().filter(|ino| !state.recalled.contains_key(ino));
+        state.recalled.keys().chain(others).take(FREED_AT_ONCE).copied().collect()
+    }
+
+    /// The sessions that lose leases by a tick at `now`. Who has very many takes several ticks.
     pub fn lapsing(&self, now: Duration) -> impl Iterator<Item = SessionId> {
         let lapsed = self.sessions.iter().filter(move |(_, state)| {
-            now >= state.heard + self.terms.term && (state.cut || !state.files.is_empty())
+            let is_over = state.left || now >= state.heard + self.terms.term;
+            is_over && (state.cut || !state.files.is_empty())
         });
         lapsed.map(|(session, _)| *session)
     }
@@ -251,9 +265,9 @@ impl Grantor {
     }
 
     pub(super) fn leave(&mut self, session: SessionId, out: &mut Vec<Action>) {
-        let Some(mut state) = self.sessions.remove(&session) else { return };
-        let files = state.clear();
-        self.free(session, files, out);
+        let Some(state) = self.sessions.get_mut(&session) else { return };
+        (state.cut, state.left) = (true, true);
+        self.free_some(session, out);
     }
 
     pub(super) fn hold(
@@ -363,15 +377,20 @@ impl Grantor {
     }
 
     /// Takes what is held by sessions of which nothing was heard for a term: their clients have stopped
-    /// using it before, as they count from when they sent.
+    /// using it before, as they count from when they sent. Who is heard again meanwhile holds the rest, as he would hold
+    /// all had he been heard a moment earlier.
     pub(super) fn lapse(&mut self, now: Duration, out: &mut Vec<Action>) {
         for session in self.lapsing(now).collect::<Vec<_>>() {
-            let Some(state) = self.sessions.get_mut(&session) else { continue };
-            let files = state.clear();
-            if state.cut {
-                self.sessions.remove(&session);
-            }
-            self.free(session, files, out);
+            self.free_some(session, out);
+        }
+    }
+
+    fn free_some(&mut self, session: SessionId, out: &mut Vec<Action>) {
+        for ino in self.next_to_free(session) {
+            self.close(session, (ino, Leases::all()), out);
+        }
+        if self.sessions.get(&session).is_some_and(|state| state.cut && state.files.is_empty()) {
+            self.sessions.remove(&session);
         }
     }
 

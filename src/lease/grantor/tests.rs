@@ -1,6 +1,7 @@
 //! What the grantor does, event by event; how it all fits together is shown by `tests/lease`.
 
 use super::restless::{REFUSALS, RESTLESS};
+use super::sessions::FREED_AT_ONCE;
 use super::*;
 
 const TERM: Duration = Duration::from_secs(10);
@@ -363,15 +364,61 @@ fn who_returns_a_file_that_a_recall_names_twice_is_not_cut_off() {
     }
 }
 
+/// A grantor whose first session holds leases on so many files.
+fn holding(files: usize) -> Grantor {
+    let terms = Terms { term: TERM, patience: at(4), files_per_session: files };
+    let mut grantor = Grantor::new(terms, None);
+    grantor.step(at(0), Event::Attached(session(1)));
+    for number in 1..=files as u64 {
+        grantor.hold(at(0), session(1), (ino(number), A));
+    }
+    grantor
+}
+
+#[test]
+fn who_is_gone_loses_his_leases_in_steps_and_first_those_that_are_waited_for() {
+    for (now, going) in [(at(1), Event::Left(session(1))), (TERM, Event::Tick)] {
+        let mut grantor = holding(3 * FREED_AT_ONCE);
+        let last = grantor.len() as u64;
+        grantor.step(at(1), change(7, 2, &[(ino(last), A)]));
+        assert_eq!(grantor.step(now, going), [Action::Admit(7)]);
+        assert_eq!(grantor.len(), 2 * FREED_AT_ONCE);
+        grantor.step(now, change(8, 2, &[(ino(last - 1), A)]));
+        let named = grantor.next_to_free(session(1));
+        assert_eq!(grantor.step(now, Event::Tick), [Action::Admit(8)]);
+        assert!(named.iter().all(|ino| !grantor.is_held(*ino, A)));
+        assert_eq!([named.len(), grantor.len()], [FREED_AT_ONCE; 2]);
+        for event in [Event::Done(7), Event::Done(8), Event::Tick] {
+            grantor.step(now, event);
+        }
+        assert!(grantor.is_idle() && grantor.lapsing(now).next().is_none());
+    }
+}
+
+#[test]
+fn who_has_left_is_granted_nothing_and_forgotten_though_he_is_heard() {
+    let mut grantor = holding(2 * FREED_AT_ONCE);
+    grantor.step(at(1), Event::Left(session(1)));
+    grantor.step(at(1), Event::Heard(session(1)));
+    assert!(!grant(&mut grantor, 1, 1, (ino(1), A)));
+    grantor.step(at(1), Event::Tick);
+    assert!(grantor.is_idle() && grantor.heard(session(1)).is_none());
+}
+
+#[test]
+fn who_is_heard_while_he_lapses_keeps_what_he_is_granted_then() {
+    let mut grantor = holding(2 * FREED_AT_ONCE);
+    grantor.step(TERM, Event::Tick);
+    grantor.step(TERM, Event::Heard(session(1)));
+    assert!(grant(&mut grantor, TERM.as_secs(), 1, (ino(1), A)));
+    grantor.step(TERM, Event::Tick);
+    assert_eq!(grantor.held(session(1), ino(1)), A);
+}
+
 #[test]
 fn very_many_leases_may_take_longer_to_come_back() {
     let cut_at = |files: usize| {
-        let terms = Terms { term: TERM, patience: at(4), files_per_session: files };
-        let (mut grantor, session) = (Grantor::new(terms, None), session(1));
-        grantor.step(at(0), Event::Attached(session));
-        for ino in (1..=files as u64).filter_map(InodeNo::new) {
-            grantor.hold(at(0), session, (ino, Leases::ATTRIBUTES));
-        }
+        let (mut grantor, session) = (holding(files), session(1));
         grantor.step(at(0), Event::Overflowed);
         (1..100).find(|second| {
             grantor.step(at(*second), Event::Heard(session));

@@ -278,6 +278,11 @@ impl Coherence {
         cut
     }
 
+    /// Whether the next tick frees leases of a session that is gone.
+    pub(super) fn is_freeing(&self) -> bool {
+        self.inner.lock().grantor.lapsing(clock::since_boot()).next().is_some()
+    }
+
     /// Somebody beside the sessions has changed something.
     /// `read` is called by one caller at a time, who has told the grantor before the next looks: so when
     /// this returns, all that was noticed before it was called has been told.
@@ -402,7 +407,7 @@ impl Inner {
 
     /// The files that may need no claim or guard after an event. Every request waits while they are looked at.
     fn at_stake(&self, now: Duration, event: &Event) -> Vec<InodeNo> {
-        let held_by = |session| self.grantor.files_held_by(session);
+        let freed = |session| self.grantor.next_to_free(session);
         match event {
             Event::Change { .. }
             | Event::Lasting { .. }
@@ -419,8 +424,9 @@ impl Inner {
                 files.iter().map(|(ino, _)| *ino).collect()
             }
             Event::Closed(_, (ino, _)) => vec![*ino],
-            Event::Attached(session) | Event::Left(session) => held_by(*session).collect(),
-            Event::Tick => self.grantor.lapsing(now).flat_map(held_by).collect(),
+            Event::Attached(session) => self.grantor.files_held_by(*session).collect(),
+            Event::Left(session) => freed(*session).into_iter().collect(),
+            Event::Tick => self.grantor.lapsing(now).flat_map(freed).collect(),
         }
     }
 
