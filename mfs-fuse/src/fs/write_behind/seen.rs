@@ -196,9 +196,12 @@ impl Seen {
     fn has_room(&self, more: usize) -> bool {
         // A few large ones leave room for many small ones.
         let of_all = if self.bytes + more > MOST { MOST_OF_ALL / 4 * 3 } else { MOST_OF_ALL };
-        self.bytes + more <= self.room
+        let all = self.of_all.load(Ordering::Relaxed) + more;
+        // Scattered records would take a message and a page each to come back. They may have what nobody else needs.
+        let is_scattered = self.pieces.len() > self.bytes / PAGE as usize;
+        (self.bytes + more <= self.room || (is_scattered && all <= MOST_IF_READ))
             && self.pieces.len() < MOST_PIECES
-            && self.of_all.load(Ordering::Relaxed) + more <= of_all
+            && all <= of_all
     }
 
     /// Takes out what lies from `start` to `stop`.
@@ -303,6 +306,18 @@ mod tests {
         seen.write(0, &vec![1; LARGE + 1]);
         assert_eq!(seen.read(LARGE as u64, 2), None);
         assert_eq!(seen.read((1 << 20) - 2, 9).as_deref(), Some(&b"\0\0x"[..]));
+    }
+
+    #[test]
+    fn more_is_remembered_of_scattered_records_than_of_a_stream() {
+        let known = |stride: u64, of_others: usize| {
+            let mut seen = Seen::new(0, Arc::new(of_others.into()));
+            let offsets = (0..4_000).map(|record| record * stride);
+            offsets.clone().for_each(|offset| seen.write(offset, &[1; 100]));
+            offsets.filter(|offset| seen.read(*offset, 100).is_some()).count()
+        };
+        assert_eq!(known(2 * PAGE, 0), 4_000);
+        assert!(known(100, 0).max(known(2 * PAGE, MOST_IF_READ)) <= MOST / 100);
     }
 
     /// How often, and how many bytes, a file of 1 GiB is fetched when these pages are read.
