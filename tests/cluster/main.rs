@@ -28,6 +28,7 @@ mod large_writes;
 mod late_answers;
 mod later;
 mod links;
+mod long_reads;
 mod made_later;
 mod mapped;
 mod mounting;

@@ -8,6 +8,7 @@ use super::stage::{Two, cases};
 cases! {
     REMOTE:
         what_is_read_in_sequence_is_fetched_ahead,
+        so_is_what_is_read_backwards,
         a_file_without_a_name_is_fetched_ahead,
         a_reading_sends_nothing_home_that_is_kept_back,
         what_was_fetched_ahead_goes_when_another_writes,
@@ -45,6 +46,16 @@ fn sent_by(two: &Two<'_>, program: &str) -> BTreeMap<String, u64> {
 
 fn what_is_read_in_sequence_is_fetched_ahead(two: &Two<'_>) {
     let sent = sent_by(two, SCAN);
+    assert!(sent["Read"] < 200, "{sent:?}");
+}
+
+/// By records that lie across pages, and over writes that are kept back.
+fn so_is_what_is_read_backwards(two: &Two<'_>) {
+    let program = "
+for record in reversed(range(1000)):
+    if record % 50 == 49: write((record - 20) * 4000, b'new')
+    check(record * 4000, 4000)";
+    let sent = sent_by(two, program);
     assert!(sent["Read"] < 200, "{sent:?}");
 }
 

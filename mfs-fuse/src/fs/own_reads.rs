@@ -27,7 +27,7 @@ use super::process::Asker;
 use super::{MountedFs, Request};
 
 /// Whether the reading of this number, of those without a lease, asks for one. Ever fewer do: some files never get it.
-const fn asks(reading: u32) -> bool {
+pub(super) const fn asks(reading: u32) -> bool {
     reading >= 32 && reading.is_power_of_two() || reading.is_multiple_of(1_024)
 }
 

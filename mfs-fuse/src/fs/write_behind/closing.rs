@@ -8,7 +8,7 @@
 //! Lock order: `Used::read_since` is a leaf.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use mfs::clock::since_boot;
@@ -18,6 +18,7 @@ use mfs::types::{Access, DataVersion, Errno, Leases};
 use super::{Batch, File, IDLE, Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::{Changing, NodeCache};
 use crate::fs::handle_map::Handle;
+use crate::fs::own_reads::asks;
 use crate::fs::process::Asker;
 
 /// So many readings after a close take a message each: to get the lease again and to give it back takes two.
@@ -40,6 +41,8 @@ pub struct Used {
     looked: AtomicBool,
     /// When its lease was used last before it was given back, and how often it was read since; until it is asked for again.
     read_since: Mutex<Option<(Duration, u32)>>,
+    /// How many readings have missed the lease since one has brought it, whatever was closed.
+    unleased_reads: AtomicU32,
 }
 
 // === impl Used ===
@@ -77,6 +80,16 @@ impl Used {
             *read_since = Some((since, readings + 1));
         }
         (is_due && !is_late).then_some(since)
+    }
+
+    /// Takes note of a reading that may ask for the lease at any time. Whether it is to.
+    pub(super) fn misses_lease(&self) -> bool {
+        asks(self.unleased_reads.fetch_add(1, Relaxed).wrapping_add(1))
+    }
+
+    /// It has got that.
+    pub(super) fn has_lease(&self) {
+        self.unleased_reads.store(0, Relaxed);
     }
 
     fn has_returned(&self, used: Duration) {

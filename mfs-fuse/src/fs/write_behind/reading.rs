@@ -1,7 +1,7 @@
 //! Reading a file that is open for writing here and nowhere else, as databases do even when they only search.
 //!
 //! Reading does not prolong the lease (`IDLE`): all that time a process at the home that opens the file with O_NONBLOCK, as tar(1)
-//! does, would be refused.
+//! does, would be refused. But it does where there are no such processes (`local = "mfs-only"`), and brings it back after a pause.
 //!
 //! Not here: what is known of it, and how much is fetched (`seen`).
 
@@ -11,9 +11,10 @@ use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
 use mfs::types::{Errno, LockOwner};
+use mfs::wire::features;
 
 use super::File;
-use super::seen::Wanted;
+use super::seen::{MOST_ASKED, Wanted};
 use crate::fs::MountedFs;
 use crate::fs::handle_map::OpenFile;
 use crate::fs::process::Asker;
@@ -32,7 +33,15 @@ impl MountedFs {
         offset: u64,
         size: u32,
     ) -> Option<Bytes> {
-        self.while_alone(open, |file| file.seen.as_ref()?.read(offset, size as usize))
+        let prolongs = self.is_mfs_only(open);
+        self.while_alone(open, |file| {
+            let data = file.seen.as_ref()?.read(offset, size as usize)?;
+            // Its home hears of locks when the lease ends, and `mfs locks` is to show them.
+            if prolongs && file.locks.is_none() {
+                file.used = since_boot();
+            }
+            Some(data)
+        })
     }
 
     /// Fetches what a reading wants, and what is likely to be wanted next. `None`: it is to be read by itself.
@@ -45,7 +54,7 @@ impl MountedFs {
         asker: Asker,
         (offset, size): (u64, u32),
     ) -> Result<Option<Bytes>, Errno> {
-        self.lease_to_read(open, asker).await;
+        self.lease_to_read(open, asker, size).await?;
         let plan = || self.while_alone(open, |file| file.plan(offset, size));
         let mut wanted = plan();
         if wanted.is_none() && self.while_alone(open, |_| Some(())).is_some() {
@@ -55,27 +64,28 @@ impl MountedFs {
             }
             wanted = plan();
         }
-        // Another error may be of bytes that he has not asked for.
-        if let Some(wanted) = wanted
-            && let Err(errno) = self.fetch_unseen(open, asker, wanted).await
-            && (is_away(errno) || errno == Errno::Intr)
-        {
-            return Err(errno);
+        if let Some(wanted) = wanted {
+            unless_unanswered(self.fetch_unseen(open, asker, wanted).await)?;
         }
         Ok(self.known_written(open, offset, size))
     }
 
     /// Asks for the lease again for who has closed one descriptor of a file and reads it through another: ar(1) and strip(1) copy
-    /// all that they have made so, 8 KiB at a time. It comes with the answer to a lock (`locks`), and that of nobody changes nothing.
-    async fn lease_to_read(&self, open: &OpenFile, asker: Asker) {
-        let Some(home) = open.home_open().filter(|_| open.writes_behind) else { return };
-        let Some(used) = home.used().reads_on(since_boot()) else { return };
-        let key = (open.node, open.home);
+    /// all that they have made so, 8 KiB at a time. Under `mfs-only`, for whoever reads in small pieces. It comes with the answer to a
+    /// lock (`locks`), and that of nobody changes nothing.
+    async fn lease_to_read(&self, open: &OpenFile, asker: Asker, size: u32) -> Result<(), Errno> {
+        let Some(home) = open.home_open().filter(|_| open.writes_behind) else { return Ok(()) };
+        let (key, now) = ((open.node, open.home), since_boot());
+        let is_missed = size <= MOST_ASKED && self.is_mfs_only(open) && !self.cache.behind.has(key);
+        let anew = (is_missed && home.used().misses_lease()).then_some(now);
+        let Some(used) = anew.or_else(|| home.used().reads_on(now)) else { return Ok(()) };
         let is_usable = open.check().is_ok() && self.is_plain(key) && !home.is_used_by_others();
         if !is_usable || self.cache.behind.has(key) {
-            return;
+            return Ok(());
         }
-        home.used().writes(0); // so that the next close gives it back
+        if anew.is_none() {
+            home.used().writes(0); // so that the next close gives it back
+        }
         let nothing = op::SetLock {
             open: home.number(),
             owner: NOBODY,
@@ -85,11 +95,16 @@ impl MountedFs {
             wait: false,
             taking: Taking::default(),
         };
-        // The reading says what is wrong.
-        let _ = self.ask_for_lock(open, &open.origin(asker), nothing).await;
+        unless_unanswered(self.ask_for_lock(open, &open.origin(asker), nothing).await)?;
         if let Some(file) = self.cache.behind.files.lock().get_mut(&key) {
             file.used = used;
+            home.used().has_lease();
         }
+        Ok(())
+    }
+
+    fn is_mfs_only(&self, open: &OpenFile) -> bool {
+        self.cache.node(open.node).has(features::DEFERS)
     }
 
     async fn fetch_unseen(
@@ -142,4 +157,9 @@ impl File {
     fn asks_for_length(&mut self) -> bool {
         self.seen.is_none() && !std::mem::replace(&mut self.is_length_asked, true)
     }
+}
+
+/// A reading goes on by itself whatever the home has refused on the way: he has not asked for that. But he does not wait twice.
+fn unless_unanswered(result: Result<(), Errno>) -> Result<(), Errno> {
+    result.or_else(|errno| if is_away(errno) || errno == Errno::Intr { Err(errno) } else { Ok(()) })
 }

@@ -25,8 +25,11 @@ const MOST_OF_ALL: usize = 32 << 20;
 /// Larger writes are copied away, not read again. Nor is a piece larger, so that cutting it costs little.
 const LARGE: usize = 32 << 10;
 
-/// Most bytes that are fetched for one reading. One of more than a quarter of that is left to itself.
+/// Most bytes that are fetched for one reading.
 const MOST_FETCHED: u64 = 512 << 10;
+
+/// A reading of more bytes is left to itself.
+pub(super) const MOST_ASKED: u32 = MOST_FETCHED as u32 / 4;
 
 /// The least that is: a message takes no less time for fewer bytes.
 const PAGE: u64 = 4 << 10;
@@ -77,15 +80,16 @@ impl Seen {
         self.age
     }
 
-    /// What to fetch for a reading that is not known: the more, the more is known right before it, so that several readers in
+    /// What to fetch for a reading that is not known: the more, the more is known right before or after it, so that several readers in
     /// sequence need no state each (as mm/readahead.c). `None`: it is not to be remembered.
     pub(super) fn plan(&mut self, offset: u64, size: u32) -> Option<Wanted> {
-        if u64::from(size) > MOST_FETCHED / 4 || offset >= self.end {
+        if size > MOST_ASKED || offset >= self.end {
             return None;
         }
         let start = offset - offset % PAGE;
         let asked = offset.checked_add(size.into())?.checked_next_multiple_of(PAGE)? - start;
         let bet = if start == 0 { LARGE as u64 } else { 2 * self.known_before(start) };
+        let (start, bet) = if bet > 0 { (start, bet) } else { self.backwards(start, asked) };
         let length = bet.clamp(asked, MOST_FETCHED).min(self.end - start);
         self.room = MOST_IF_READ;
         if !self.has_room(length as usize) {
@@ -108,6 +112,21 @@ impl Seen {
             start = *from;
         }
         offset - start
+    }
+
+    /// Where to begin, and how many bytes to fetch, for who wants these whole pages and may be reading backwards.
+    fn backwards(&self, start: u64, length: u64) -> (u64, u64) {
+        let stop = start + length;
+        let first = self.pieces.range(..=stop).next_back().map_or(stop, |(from, _)| *from);
+        let mut known = stop;
+        for (from, piece) in self.pieces.range(first..) {
+            if *from > known || known - stop >= MOST_FETCHED {
+                break;
+            }
+            known = known.max(from + piece.len() as u64);
+        }
+        let bet = (2 * (known - stop) / PAGE * PAGE).clamp(length, MOST_FETCHED).min(stop);
+        (stop - bet, bet)
     }
 
     /// Something is written.
@@ -337,6 +356,7 @@ mod tests {
     #[test]
     fn only_who_reads_in_sequence_has_more_fetched() {
         assert!(fetched(0..10_000).0 < 100);
+        assert!(fetched((0..10_000).rev()).0 < 120);
         assert!(fetched((0..5_000).flat_map(|page| [page, 100_000 + page])).0 < 150);
         assert_eq!(fetched((1..=10_000).map(|page| page * 7)), (10_000, 10_000 * PAGE));
     }
