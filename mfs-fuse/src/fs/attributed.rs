@@ -142,7 +142,7 @@ impl MountedFs {
         *self.unfinished.beside.borrow() == Some(directory)
     }
 
-    /// Whether the kernel finds the first file of a listing by itself, and so probably the others.
+    /// Whether the kernel finds the first file of a listing by itself, and so probably the others, with their attributes.
     fn are_found(&self, parent: InodeNo, entries: &[PageEntry]) -> bool {
         let is_file = |entry: &&PageEntry| entry.2 == FileKind::Regular;
         let Some((name, ..)) = entries.iter().find(is_file) else { return false };
@@ -150,7 +150,9 @@ impl MountedFs {
         else {
             return false;
         };
-        self.cache.node(node).is_found((parent, home), &name)
+        let files = entries.iter().filter(|entry| !is_dot(&entry.0));
+        let (cache, files) = (self.cache.node(node), files.map(|entry| (entry.1, entry.2)));
+        cache.is_found((parent, home), &name) && !cache.has_several_to_lend(since_boot(), files)
     }
 
     /// Counts a lookup of what a listing has. The kernel may not take a directory from another place just now; it says

@@ -100,11 +100,15 @@ impl MountedFs {
     /// The kernel asks for these bytes of an open file.
     pub fn note_wanted(&self, fh: Fh, (offset, size): (u64, u32)) {
         let wanted = offset..offset.saturating_add(size.into());
-        if may_end_medium(&wanted)
-            && let Some(handle) = self.handles.find(fh)
-            && let Some(open) = handle.as_open()
-        {
-            self.cache.node(open.node).note_wanted(since_boot(), open.home, wanted);
+        let (begins, may_end) = (offset == 0, may_end_medium(&wanted));
+        let handle = (begins || may_end).then(|| self.handles.find(fh)).flatten();
+        let Some(open) = handle.as_deref().and_then(Handle::as_open) else { return };
+        let cache = self.cache.node(open.node);
+        if begins {
+            cache.note_read(open.home);
+        }
+        if may_end {
+            cache.note_wanted(since_boot(), open.home, wanted);
         }
     }
 

@@ -125,7 +125,10 @@ impl MountedFs {
                 .iter()
                 .find(|entry| matches!(entry.kind, FileKind::Regular | FileKind::Directory));
             let cache = self.cache.node(open.node);
+            let files = listing.iter().map(|entry| (entry.ino, entry.kind));
+            // Of a large one the kernel would take the beginning alone with attributes.
             first.is_none_or(|first| cache.is_found((ino, open.home), &first.name))
+                && !(is_small && cache.has_several_to_lend(since_boot(), files))
         });
         let directory = directories.entry(ino).or_default();
         let is_worth = match directory.kept {

@@ -156,7 +156,7 @@ impl MountedFs {
         }
     }
 
-    /// The same for what was just made. On the own node it is looked up once more when it is done: what is written there
+    /// The same for what was just made. On the own node a file is looked up once more when it is done: what is written there
     /// takes back what was leased, and by that look it is found out what is worth remembering.
     ///
     /// If the kernel has the file already it believes the answer to this question whatever it was told since (fs/fuse/dir.c,
@@ -168,7 +168,7 @@ impl MountedFs {
         (home, is_new): (InodeNo, bool),
         attr: Attr,
     ) -> (Attr, Believed) {
-        if !is_new || self.is_used_directly(attr.ino) {
+        if !is_new || (attr.kind != FileKind::Directory && self.is_used_directly(attr.ino)) {
             return (attr, Believed::NOTHING);
         }
         let cache = self.cache.node(node);
@@ -349,6 +349,7 @@ impl MountedFs {
             return (is_own || is_deferred()) && !self.backlog.has(key);
         }
         if let Backing::Local(local) = &open.backing {
+            self.cache.node(open.node).note_read(open.home);
             self.note_own_access(local, open);
         }
         !self.is_refresh_due(open)

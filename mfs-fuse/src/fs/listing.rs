@@ -212,12 +212,18 @@ impl MountedFs {
 
     async fn ask_to_list(&self, open: &OpenFile, asker: Asker, call: op::ReadDir) -> Stretch {
         let settled = self.settle_later(asker, (open.node, open.home)).await;
-        self.note_access(open);
+        if matches!(open.backing, Backing::Remote(_)) {
+            self.note_access(open);
+        }
         let stamp = self.cache.node(open.node).stamp();
         if let Err(errno) = settled {
             return (stamp, Answered::without(Err(errno)));
         }
-        (stamp, open.backing.call_leased(&open.origin(asker), call).await)
+        let answer = open.backing.call_leased(&open.origin(asker), call).await;
+        if let Backing::Local(local) = &open.backing {
+            self.note_own_access(local, open);
+        }
+        (stamp, answer)
     }
 
     /// Has the home look at what follows while the kernel is given what has come.
