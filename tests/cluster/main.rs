@@ -37,6 +37,7 @@ mod power_cut;
 mod preloads;
 mod recalls;
 mod remembered;
+mod requests;
 mod shortcuts;
 mod slow_disk;
 mod slow_node;

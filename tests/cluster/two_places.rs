@@ -29,6 +29,27 @@ fn a_file_at_two_places_is_not_copied_over_itself() {
     }
 }
 
+/// The kernel changes its own names at the one place alone.
+#[test]
+fn a_name_that_is_changed_at_one_place_is_changed_at_the_other() {
+    for setup in [Setup::nodes(2), Setup::nodes(2).mfs_only()] {
+        let cluster = setup.up();
+        cluster.node(2).run(
+            "for n in n1 n2; do mkdir -p /data/$n/a/d /data/$n/b && cd /data/$n/a && mount --bind . ../b && \
+             for f in moved linked removed replaced; do echo $f >$f; done && ln linked link; done; sleep 1.2",
+        );
+        for node in cluster.nodes() {
+            let said = node.run(&format!(
+                "cd /mfs/n2/data/{} && for at in b a; do ls -l . $at && stat $at/* && cat $at/r* && ! test -e $at/e; done >/dev/null
+                 cd a && rm removed linked && mv moved replaced && mv d e && cd ../b
+                 stat removed moved linked d 2>&1 | grep -c 'No such file'; cat replaced; stat -c %n e; echo *",
+                node.name()
+            ));
+            assert_eq!(said, "4\nmoved\ne\ne link replaced", "{}", node.name());
+        }
+    }
+}
+
 /// What may be written at one place may not be at the other, whichever was used first.
 #[test]
 fn a_place_that_may_only_be_read_is_not_written_since_the_other_may_be() {

@@ -9,6 +9,7 @@ use super::stage::{Two, cases};
 cases! {
     EVERYWHERE:
         names_that_outlast_a_change_beside_them_follow_their_own,
+        so_do_those_that_outlast_a_change_in_them,
         a_busy_directory_is_closed_at_once,
         a_busy_directory_tells_its_own_attributes_exactly;
 }
@@ -50,6 +51,26 @@ fn names_that_outlast_a_change_beside_them_follow_their_own(two: &Two<'_>) {
                 }
             }
         }
+    }
+}
+
+fn so_do_those_that_outlast_a_change_in_them(two: &Two<'_>) {
+    two.maker().mkdir("d").unwrap();
+    for (worker, mover) in [(&two.a, &two.b), (&two.b, &two.a), (&two.a, &two.a), (&two.b, &two.b)]
+    {
+        worker.shell("mkdir d/x && echo old >d/x/f && ls -l d d/x");
+        stir(two);
+        worker.shell(": >d/x/new && chmod +x d/x/f && test -f d/x/f");
+        mover.rename("d/x", "d/y").unwrap();
+        // By its new name first: that brings leases on it.
+        worker.sees(Ok(4), |worker| worker.size("d/y/f"));
+        worker.sees(Err(Errno::NOENT), |worker| worker.size("d/x/f"));
+        worker.put("d/y/newer", b"").unwrap();
+        mover.rename("d/y", "d/z").unwrap();
+        worker.sees(Err(Errno::NOENT), |worker| worker.size("d/y/f"));
+        worker.sees(Ok(3), |worker| worker.list("d/z").map(|names| names.len()));
+        worker.shell("rm -r d/z");
+        mover.sees(Ok(Vec::new()), |mover| mover.list("d"));
     }
 }
 

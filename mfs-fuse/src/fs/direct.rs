@@ -112,7 +112,8 @@ impl Local {
                 return opened.unwrap_or(Tried::Left(operation));
             }
             // What has lost or got a name here is looked at anew, whatever names it was known by.
-            let touches: Vec<_> = victims.iter().map(|ino| (*ino, Leases::ATTRIBUTES)).collect();
+            let moved = Leases::ATTRIBUTES | Leases::PLACE;
+            let touches: Vec<_> = victims.iter().map(|ino| (*ino, moved)).collect();
             let own = Changing::begin(cache, &touches);
             let (asked, exclusive) = exclusively(operation.clone());
             let done = export.execute(&caller, asked, &*opens);
@@ -133,8 +134,7 @@ impl Local {
             };
             let changed = match &done {
                 Ok(Outcome::Attr(attr)) => vec![attr.clone()],
-                Ok(_) => changed(&export, &operation),
-                Err(_) => Vec::new(),
+                Ok(_) | Err(_) => changed(&export, &operation),
             };
             drop(held);
             Tried::Made(Answered { changed, is_own: true, ..Answered::without(done) }, untold)

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mfs::clock::since_boot;
 use mfs::types::{Errno, InodeNo, op};
+use tokio::task::JoinHandle;
 
 use super::cache::{NamedAt, NodeCache, Reached};
 use super::inode_map::Subject;
@@ -19,6 +20,9 @@ use super::{MountedFs, Request};
 /// How long who asks waits at most until the kernel has taken note that a name leads elsewhere. That waits itself for
 /// whoever changes the directory through the mount, perhaps for who asks.
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
+
+/// Most names of one file that a thread which reads requests looks at.
+const MOST_SEEN: usize = 4;
 
 // === impl MountedFs ===
 
@@ -32,6 +36,22 @@ impl MountedFs {
             return false;
         }
         true
+    }
+
+    /// Whether a file is this node's, and is seen to have all the names that are in doubt. No answer of mfsd would end that.
+    pub(super) fn sees_names(&self, ino: InodeNo) -> bool {
+        let Some(Subject::File { node, home, .. }) = self.inodes.find(ino) else { return false };
+        if !self.is_used_directly(ino) {
+            return false;
+        }
+        let (cache, now) = (self.cache.node(node), since_boot());
+        let doubts = cache.doubts(now, home, Duration::ZERO);
+        doubts.len() <= MOST_SEEN
+            && cache.confirm(now, (home, &doubts), |at| {
+                let seen =
+                    self.inodes.find(at.parent).and_then(|parent| self.seen(&parent, &at.name));
+                matches!(seen, Some(Ok(entry)) if entry.attr.ino == home)
+            })
     }
 
     /// Makes sure that who has come to a file by a name finds it there.
@@ -92,13 +112,54 @@ impl MountedFs {
 
     /// Has the kernel ask before it finds a file by these names again, and waits for a moment until it does.
     async fn expire(&self, cache: &Arc<NodeCache>, home: InodeNo, names: Vec<NamedAt>) {
+        // It goes on by itself.
+        let _ = tokio::time::timeout(PATIENCE, self.begin_expiry(cache, home, names)).await;
+    }
+
+    fn begin_expiry(
+        &self,
+        cache: &Arc<NodeCache>,
+        home: InodeNo,
+        names: Vec<NamedAt>,
+    ) -> JoinHandle<()> {
         let (pages, cache) = (Arc::clone(&self.cache.pages), Arc::clone(cache));
         let expire = move || {
             pages.expire(&names.iter().map(NamedAt::known).collect::<Vec<_>>());
             cache.has_expired(since_boot(), home, &names);
         };
-        // It goes on by itself.
-        let _ = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(expire)).await;
+        tokio::task::spawn_blocking(expire)
+    }
+
+    /// mfsd has given a file this name, and may have recalled its attributes for that. The kernel was told of the old name then,
+    /// and takes its belief along to the new one, which no later recall would end. Does not wait: the renaming has the directory locked.
+    pub(super) fn expire_unleased(&self, cache: &Arc<NodeCache>, home: InodeNo, at: NamedAt) {
+        if cache.attr_if_held(since_boot(), home).is_none() && cache.believed(home).contains(&at) {
+            drop(self.begin_expiry(cache, home, vec![at]));
+        }
+    }
+
+    /// This mount has moved a name of a file, or with `None` removed it. Nothing is recalled for that, and the kernel sees to the
+    /// one place alone. At others it would say ENOTDIR or EISDIR by the old name, without a question.
+    pub(super) async fn has_moved_name(
+        &self,
+        cache: &Arc<NodeCache>,
+        home: InodeNo,
+        from: &NamedAt,
+        to: Option<&NamedAt>,
+    ) {
+        cache.has_renamed(home, from, to);
+        let elsewhere = cache.believed_elsewhere(home, from);
+        if elsewhere.is_empty() {
+            return;
+        }
+        // Two who change the directory at two places would wait for each other.
+        let locked = &self.cache.pages.locked;
+        let _hold = locked.hold(from.parent);
+        if elsewhere.iter().any(|at| locked.has(at.parent)) {
+            drop(self.begin_expiry(cache, home, elsewhere));
+        } else {
+            self.expire(cache, home, elsewhere).await;
+        }
     }
 
     /// Has the kernel ask before it finds a directory again by any name.

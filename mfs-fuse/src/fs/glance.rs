@@ -50,7 +50,13 @@ impl MountedFs {
             return Some(unmade);
         }
         if self.is_doubtful(asker, ino) {
-            return None;
+            if self.has_missed(asker) || !self.sees_names(ino) {
+                return None;
+            }
+            // Without a lease they are true for this moment alone.
+            if self.is_doubtful(asker, ino) {
+                return self.seen_attr(ino);
+            }
         }
         let known = self.known_attr(ino).filter(|(attr, _)| !self.is_read_past(attr));
         known
@@ -225,8 +231,8 @@ impl MountedFs {
             && self.is_used_directly(attr.ino)
     }
 
-    /// A descriptor of a file of this node is closed, through which it may have been read without the mount. What is remembered
-    /// stays, with the time of access that is seen now.
+    /// A file or directory of this node may have been read without mfsd. What is remembered stays, with the time of access that
+    /// is seen now: no answer would bring the lease back.
     pub(super) fn note_own_access(&self, local: &Local, open: &OpenFile) {
         let cache = self.cache.node(open.node);
         let Some(known) = cache.attr_if_held(since_boot(), open.home).filter(is_due) else {

@@ -218,6 +218,11 @@ impl MountedFs {
         }
         let attr = self.admit(node, entry);
         self.has_found(asker, attr.ino);
+        // rename(2) looks up both names before it asks for either, and would be sent back once more for each.
+        let doubts = || self.cache.node(node).doubts(since_boot(), home, Duration::ZERO);
+        if self.has_missed(asker) && !doubts().is_empty() {
+            self.has_passed(asker, attr.ino);
+        }
         self.inodes.place(attr.ino, parent, name);
         if is_moved {
             self.moves.note(asker.tid, attr.ino, parent, name.clone());

@@ -167,9 +167,13 @@ impl MountedFs {
         drop(locked);
         change.end_removed(since_boot(), place.home, name, &answer);
         answer.result.map_err(|errno| self.gone(place, errno))?;
-        if let Some((_, file)) = removed {
-            cache.has_renamed(file, (place.home, name), None);
+        let removed = removed.map(|(_, file)| file);
+        if let Some(file) = removed {
             cache.has_removed(since_boot(), file);
+        }
+        if let Some(file) = removed.or_else(|| cache.believed_at(place.home, name)) {
+            let at = NamedAt { parent, home: place.home, name: name.clone() };
+            self.has_moved_name(&cache, file, &at, None).await;
         }
         self.touch_root(request, place);
         Ok(())
@@ -386,15 +390,20 @@ impl MountedFs {
             home,
             name: name.clone(),
         };
+        let (from, to) = (at(kernels.0.0, from), at(kernels.1.0, to));
         if let Some(file) = other {
-            let there = exchange.then(|| at(kernels.0.0, from));
-            cache.has_renamed(file, to, there.as_ref());
+            self.has_moved_name(&cache, file, &to, exchange.then_some(&from)).await;
         }
         if let Some(file) = replaced.filter(|file| moved != Some(*file)) {
             cache.has_removed(since_boot(), file);
         }
         if let Some(file) = moved {
-            cache.has_renamed(file, from, Some(&at(kernels.1.0, to)));
+            self.has_moved_name(&cache, file, &from, Some(&to)).await;
+        }
+        for (file, at) in [(moved, to), (other.filter(|_| exchange), from)] {
+            if let Some(file) = file.filter(|_| !answer.is_own) {
+                self.expire_unleased(&cache, file, at);
+            }
         }
         self.touch_root(request, &source);
         self.touch_root(request, &target);

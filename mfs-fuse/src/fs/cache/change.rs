@@ -10,6 +10,7 @@ use mfs::clock::since_boot;
 use mfs::lease::{Ended, OwnChange, Touch};
 use mfs::types::op::Entry;
 use mfs::types::{Attr, FileId, FileName, InodeNo, Leases, RenameFlags};
+use smallvec::SmallVec;
 
 use super::deferred::KeptNames;
 use super::directory::Name;
@@ -299,6 +300,9 @@ impl Changing {
             let all = if inner.is_off() { &[] } else { &all[..] };
             let mut ended = inner.holder.end_change(now, own, corrects, all);
             ended.granted.iter_mut().for_each(|granted| *granted -= Leases::PLACE);
+            // A directory keeps its name when names in it change. A recall meanwhile has ended its tenure already.
+            let tenure = |(ino, _): &(InodeNo, _)| Some((*ino, inner.memory.tenure(*ino)?));
+            let tenures: SmallVec<[_; 2]> = self.reached.iter().filter_map(tenure).collect();
             for (ino, leases) in touches {
                 let kept = ended.kept.iter().filter(|(kept, _)| *kept == ino);
                 let kept = kept.fold(Leases::empty(), |all, (_, leases)| all | *leases);
@@ -326,6 +330,7 @@ impl Changing {
                     inner.memory.set_attr(attr);
                 }
             }
+            tenures.into_iter().for_each(|(ino, tenure)| inner.memory.resume(ino, tenure));
         });
     }
 }

@@ -256,7 +256,7 @@ impl Memory {
         look: impl FnOnce(&Directory, Tenures<'_>) -> T,
     ) -> Option<T> {
         let known = self.files.get(&directory)?.directory.as_ref()?;
-        Some(look(known, &|ino| self.files.get(&ino)?.tenure))
+        Some(look(known, &|ino| self.tenure(ino)))
     }
 
     /// The version of what is known of a directory, as [`Self::add_stretch`] says it.
@@ -276,6 +276,23 @@ impl Memory {
         file.tenure = file.tenure.or(new);
         file.attr = Some(attr.clone());
         self.weigh(attr.ino);
+    }
+
+    /// Of a file whose attributes are remembered; that is no use of them.
+    pub(super) fn kind(&self, ino: InodeNo) -> Option<FileKind> {
+        Some(self.files.get(&ino)?.attr.as_ref()?.kind)
+    }
+
+    /// The time in which a file's attributes are remembered, if they are.
+    pub(super) fn tenure(&self, ino: InodeNo) -> Option<Tenure> {
+        self.files.get(&ino)?.tenure
+    }
+
+    /// That goes on, if an own change which has ended it has brought them anew.
+    pub(super) fn resume(&mut self, ino: InodeNo, tenure: Tenure) {
+        if let Some(file) = self.files.get_mut(&ino) {
+            file.tenure = file.tenure.and(Some(tenure));
+        }
     }
 
     pub(super) fn set_permissions(&mut self, attr: &Attr) {
@@ -418,7 +435,7 @@ impl Memory {
     ) {
         let known = self.files.get_mut(&directory).and_then(|file| file.directory.take());
         let Some(mut known) = known else { return };
-        work(&mut known, &|ino| self.files.get(&ino)?.tenure);
+        work(&mut known, &|ino| self.tenure(ino));
         self.files.entry(directory).and_modify(|file| file.directory = Some(known));
         self.weigh(directory);
     }

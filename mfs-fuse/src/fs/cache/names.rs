@@ -5,7 +5,7 @@
 //! whoever changes the directory, who may wait for the same elsewhere. But before it uses what it has found it asks for
 //! the attributes (fs/fuse/dir.c, `fuse_permission`), unless they are lent, and that question comes here. Then the name
 //! is true if the attributes were leased without a break since it was found, or if its directory is remembered still;
-//! else its home is asked (`fs::found`).
+//! else its home is asked (`fs::found`). For a directory its PLACE does as well, which outlasts the changes in it.
 //!
 //! Of a symbolic link it asks for the target instead, each time that it follows one (`caps`).
 
@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 use mfs::clock;
 use mfs::lease::{Holder, Stamp};
-use mfs::types::{FileName, InodeNo, Leases};
+use mfs::types::{FileKind, FileName, InodeNo, Leases};
+use mfs::wire::features;
 use smallvec::SmallVec;
 
 use super::directory::Name;
@@ -61,6 +62,8 @@ pub(super) struct Names {
     by_name: HashMap<u64, InodeNo>,
     /// How many there may be before it is looked which are over.
     room: usize,
+    /// When the session began.
+    pub(super) began: Option<Stamp>,
 }
 
 #[derive(Debug)]
@@ -70,6 +73,8 @@ struct Believed {
     since: Duration,
     /// When the name was known to be true, under the lease of the file's attributes.
     stamp: Stamp,
+    /// It is of a directory, and was true under the lease of its place, too.
+    is_placed: bool,
     /// By the monotonic clock: the kernel does not count while the machine sleeps, as leases do.
     until: Instant,
 }
@@ -101,13 +106,14 @@ impl Names {
 
     fn sort_out(&mut self, now: Instant) {
         self.files.retain(|_, names| names.iter().any(|name| name.until > now));
-        self.by_name.clear();
+        let mut by_name = HashMap::with_hasher(self.by_name.hasher().clone());
         for (file, names) in &self.files {
-            for name in names {
-                let key = self.key(name.at.home, &name.at.name);
-                self.by_name.insert(key, *file);
-            }
+            let keys = names.iter().map(|name| self.key(name.at.home, &name.at.name));
+            // A file that had the name before may be here still.
+            let latest = keys.filter(|key| self.by_name.get(key) == Some(file));
+            by_name.extend(latest.map(|key| (key, *file)));
         }
+        self.by_name = by_name;
         self.room = 2 * self.files.len().max(self.by_name.len());
     }
 
@@ -128,21 +134,22 @@ impl Names {
         names.push(believed);
     }
 
-    /// The kernel itself has given the file another name, or none.
-    fn renamed(&mut self, file: InodeNo, from: (InodeNo, &FileName), to: Option<&NamedAt>) {
-        let (old, new) = (self.key(from.0, from.1), to.map(|to| self.key(to.home, &to.name)));
+    /// The kernel itself has given the file another name, or none. Where the home shows the directory at a second place the kernel
+    /// has the old name still, which stays here to be doubted.
+    fn renamed(&mut self, file: InodeNo, from: &NamedAt, to: Option<&NamedAt>) {
+        let (old, new) =
+            (self.key(from.home, &from.name), to.map(|to| self.key(to.home, &to.name)));
         let Some(names) = self.files.get_mut(&file) else { return };
         // After an exchange it is the other's.
         if self.by_name.get(&old) == Some(&file) {
             self.by_name.remove(&old);
         }
         self.by_name.extend(new.map(|new| (new, file)));
-        let is_from = |at: &NamedAt| at.home == from.0 && at.name == *from.1;
         match to {
-            Some(to) => names.iter_mut().filter(|name| is_from(&name.at)).for_each(|name| {
+            Some(to) => names.iter_mut().filter(|name| name.at == *from).for_each(|name| {
                 name.at = to.clone();
             }),
-            None => names.retain(|name| !is_from(&name.at)),
+            None => names.retain(|name| name.at != *from),
         }
     }
 }
@@ -167,7 +174,8 @@ impl NodeCache {
         }
         let (time, stamp) = (holder.left(now).min(LONGEST), holder.stamp());
         let awake = clock::now();
-        names.add(awake, file, Believed { at, since: now, stamp, until: awake + time + LATE });
+        let (is_placed, until) = (self.is_placed(now, (holder, memory), file), awake + time + LATE);
+        names.add(awake, file, Believed { at, since: now, stamp, is_placed, until });
         time
     }
 
@@ -182,7 +190,10 @@ impl NodeCache {
         let mut inner = self.inner.lock();
         let Inner { holder, memory, names, .. } = &mut *inner;
         let Some(names) = names.files.get_mut(&file) else { return Vec::new() };
-        let is_kept = |name: &Believed| holder.has_kept(now, name.stamp, file, Leases::ATTRIBUTES);
+        let is_kept = |name: &Believed| {
+            let has_kept = |lease| holder.has_kept(now, name.stamp, file, lease);
+            has_kept(Leases::ATTRIBUTES) || (name.is_placed && has_kept(Leases::PLACE))
+        };
         if names.first().is_none_or(is_kept) {
             return Vec::new();
         }
@@ -198,6 +209,7 @@ impl NodeCache {
                 doubts.push(name.at.clone());
             } else if is_leased {
                 name.stamp = holder.stamp();
+                name.is_placed = self.is_placed(now, (holder, memory), file);
             }
         }
         names.sort_by_key(|name| name.stamp);
@@ -209,6 +221,14 @@ impl NodeCache {
         self.inner.lock().names.of(clock::now(), file).cloned().collect()
     }
 
+    /// Those of them that are this name at other places of its directory (bind mounts).
+    pub(in crate::fs) fn believed_elsewhere(&self, file: InodeNo, at: &NamedAt) -> Vec<NamedAt> {
+        let is_twin = |other: &&NamedAt| {
+            other.parent != at.parent && other.home == at.home && other.name == at.name
+        };
+        self.inner.lock().names.of(clock::now(), file).filter(is_twin).cloned().collect()
+    }
+
     /// The file that the kernel may find by a name, also if that name is not remembered any more.
     pub(in crate::fs) fn believed_at(
         &self,
@@ -217,6 +237,27 @@ impl NodeCache {
     ) -> Option<InodeNo> {
         let names = &self.inner.lock().names;
         names.by_name.get(&names.key(directory, name)).copied()
+    }
+
+    /// Whether all of these names lead to a file by a `look` at the own node. If its attributes are leased they are in no doubt then.
+    pub(in crate::fs) fn confirm(
+        &self,
+        now: Duration,
+        (file, names): (InodeNo, &[NamedAt]),
+        look: impl FnMut(&NamedAt) -> bool,
+    ) -> bool {
+        // Before the look: a lease that comes later vouches for nothing that was seen.
+        let (stamp, is_leased) = {
+            let Inner { holder, names, .. } = &*self.inner.lock();
+            // mfsd tells of new mounts only in directories that it has looked into, and it may have begun anew.
+            let oldest = names.files.get(&file).and_then(|names| Some(names.first()?.stamp));
+            (holder.stamp(), oldest >= names.began && holder.holds(now, file, Leases::ATTRIBUTES))
+        };
+        let are_true = names.iter().all(look);
+        for at in names.iter().filter(|_| are_true && is_leased) {
+            self.found_again(now, stamp, (file, Leases::ATTRIBUTES), (at.home, &at.name));
+        }
+        are_true
     }
 
     /// The home has said that a name in a directory leads to the file, to a request of `stamp` that was answered with this
@@ -232,11 +273,13 @@ impl NodeCache {
             return;
         }
         let mut inner = self.inner.lock();
-        let Inner { holder, names, .. } = &mut *inner;
+        let Inner { holder, memory, names, .. } = &mut *inner;
         let Some(names) = names.files.get_mut(&file) else { return };
         if holder.has_kept(now, stamp, file, Leases::ATTRIBUTES) {
             let found = |at: &NamedAt| at.home == directory && at.name == *name;
-            names.iter_mut().filter(|name| found(&name.at)).for_each(|name| name.stamp = stamp);
+            for name in names.iter_mut().filter(|name| found(&name.at)) {
+                (name.stamp, name.is_placed) = (stamp, self.is_placed(now, (holder, memory), file));
+            }
             names.sort_by_key(|name| name.stamp);
         }
     }
@@ -266,13 +309,21 @@ impl NodeCache {
     }
 
     /// The kernel has moved a name of a file, or with `None` removed it.
-    pub(in crate::fs) fn has_renamed(
-        &self,
-        file: InodeNo,
-        from: (InodeNo, &FileName),
-        to: Option<&NamedAt>,
-    ) {
+    pub(in crate::fs) fn has_renamed(&self, file: InodeNo, from: &NamedAt, to: Option<&NamedAt>) {
         self.inner.lock().names.renamed(file, from, to);
+    }
+
+    /// Whether a file is a directory whose place is leased. Other files lose their names without a recall of that; and so do all by
+    /// local processes, at some homes that are older than `WHOLE`.
+    fn is_placed(
+        &self,
+        now: Duration,
+        (holder, memory): (&Holder, &Memory),
+        file: InodeNo,
+    ) -> bool {
+        memory.kind(file) == Some(FileKind::Directory)
+            && holder.holds(now, file, Leases::PLACE)
+            && self.has(features::WHOLE)
     }
 
     /// Whether a name is known to lead to a file now.
@@ -300,7 +351,7 @@ mod tests {
 
     fn believed(name: &'static str, now: Instant) -> Believed {
         let stamp = Holder::default().stamp();
-        Believed { at: at(name), since: SECOND, stamp, until: now + SECOND }
+        Believed { at: at(name), since: SECOND, stamp, is_placed: false, until: now + SECOND }
     }
 
     #[test]
@@ -312,8 +363,8 @@ mod tests {
         }
         let of = |names: &Names, now| names.of(now, file).cloned().collect::<Vec<_>>();
         assert_eq!(of(&names, now), [at("g"), at("f")]);
-        names.renamed(file, (at("g").home, &at("g").name), Some(&at("h")));
-        names.renamed(file, (at("f").home, &at("f").name), None);
+        names.renamed(file, &at("g"), Some(&at("h")));
+        names.renamed(file, &at("f"), None);
         assert_eq!(of(&names, now), [at("h")]);
         assert_eq!(of(&names, now + SECOND), []);
     }
@@ -328,6 +379,15 @@ mod tests {
             assert_eq!(names.of(now, InodeNo::FIRST).count(), 100.min(number as usize + 1));
         }
         assert!(names.files[&InodeNo::FIRST].len() <= 200);
+    }
+
+    #[test]
+    fn a_name_stays_with_the_file_that_had_it_last() {
+        let (mut names, now) = (Names::default(), clock::now());
+        let files = (1..=100).map(|number| InodeNo::new(number).unwrap());
+        files.for_each(|file| names.add(now, file, believed("f", now)));
+        names.shrink(now);
+        assert_eq!(names.by_name[&names.key(at("f").home, &at("f").name)].get(), 100);
     }
 
     #[test]

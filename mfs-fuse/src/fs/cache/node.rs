@@ -133,6 +133,7 @@ impl NodeCache {
     pub(super) fn began(&self, session: &SessionLeases) -> bool {
         let (lent, is_other) = self.with(|inner| {
             inner.holder.begin(session.term);
+            inner.names.began = Some(inner.holder.stamp());
             inner.memory.clear();
             inner.trusts_root = session.trusts_root;
             inner.places = session.features & features::PLACES != 0;

@@ -552,3 +552,35 @@ fn a_name_outlasts_the_lease_of_its_directory_but_not_that_of_its_file() {
     look_up(&node, "d", Err(Errno::NoEnt));
     assert_eq!(all(), [Some(Ok(10)), None, None], "a new lease brings nothing back");
 }
+
+#[test]
+fn the_name_of_a_directory_is_in_no_doubt_while_its_place_is_kept() {
+    let moved = Leases::ATTRIBUTES | Leases::PLACE;
+    for (kind, more, recalled, doubts) in [
+        (FileKind::Directory, features::WHOLE, Leases::ATTRIBUTES, 0),
+        (FileKind::Directory, features::WHOLE, moved, 1),
+        (FileKind::Directory, 0, Leases::ATTRIBUTES, 1),
+        (FileKind::Regular, features::WHOLE, Leases::ATTRIBUTES, 1),
+    ] {
+        let (node, attr) = (node_with(more), Attr { kind, ..entry(2, 0).attr });
+        look_up(&node, "a", Ok(Entry { attr: attr.clone(), ..entry(2, 0) }));
+        node.let_find(NOW, ino(2), NamedAt { parent: ino(1), home: ino(1), name: name("a") });
+        node.recall(NOW, &[(ino(1), BOTH), (ino(2), recalled)]);
+        node.note_changed(NOW, node.stamp(), &attr);
+        assert_eq!(node.doubts(NOW, ino(2), Duration::ZERO).len(), doubts, "{kind:?} {recalled:?}");
+    }
+}
+
+#[test]
+fn it_outlasts_an_own_change_in_there_unless_a_recall_crosses_that() {
+    for (recalled, expected) in [(1, Some(Ok(2))), (2, None)] {
+        let node = node_with(features::UNDEFERRED);
+        look_up(&node, "a", Ok(entry(2, 0)));
+        let change = Changing::begin_name(Arc::clone(&node), at(2), &name("f"));
+        node.recall(NOW, &[(ino(1), BOTH), (ino(recalled), BOTH)]);
+        let removed = Answered { changed: vec![entry(2, 0).attr], ..answer(Ok(()), BOTH) };
+        change.end_removed(NOW, ino(2), &name("f"), &removed);
+        node.note_changed(NOW, node.stamp(), &entry(2, 0).attr);
+        assert_eq!(found(&node, "a"), expected);
+    }
+}

@@ -8,7 +8,7 @@ use mfs::types::{DataVersion, FileKind, FileName, InodeNo, op};
 
 use crate::fs::MountedFs;
 use crate::fs::backing::{Backing, Origin};
-use crate::fs::cache::{Changing, Deferred, Reached};
+use crate::fs::cache::{Changing, Deferred, NamedAt, Reached};
 use crate::fs::inode_map::Subject;
 use crate::fs::process::Asker;
 
@@ -38,7 +38,8 @@ impl MountedFs {
         let attr = cache.attr_if_held(now, removed)?;
         // Who restores a job removes sockets that are to stay (`bound`).
         let is_other = matches!(attr.kind, FileKind::Directory | FileKind::Socket);
-        if is_other || attr.nlink != 1 {
+        let named = NamedAt { parent, home, name: name.clone() };
+        if is_other || attr.nlink != 1 || !cache.believed_elsewhere(removed, &named).is_empty() {
             return None;
         }
         let backing = self.nodes.backing_of(node, &directory).ok()?;
@@ -53,7 +54,7 @@ impl MountedFs {
         // The lease is looked at once more: a home that has asked for it meanwhile was not told to wait for this.
         let deferred = Deferred::removal(&cache, since_boot(), at, name, (file.clone(), removed))?;
         let unnaming = Changing::begin_unnaming(Arc::clone(&cache), removed);
-        cache.has_renamed(removed, (home, name), None);
+        cache.has_renamed(removed, &named, None);
         let (fs, name, caller) = (Arc::clone(self), name.clone(), asker.caller());
         Some(async move {
             if attr.size <= SMALL {
