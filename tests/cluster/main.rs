@@ -14,6 +14,7 @@ mod crashes;
 mod crowd;
 mod cuts;
 mod daemon_restart;
+mod differential;
 mod direct;
 mod features;
 mod figures;
