@@ -22,7 +22,7 @@ FILES_BEFORE = {"huge": 400_000, "listed": 80_000, "busy": 1000}
 # File systems that it finds mounted there.
 MOUNTS_BEFORE = {"mounts": 1000}
 # Groups for which the home keeps times of access as most do (relatime), and before each round no file was read for long.
-UNREAD = {"unread"}
+UNREAD = {"unread", "afterwards"}
 
 
 def each(command):
@@ -433,6 +433,46 @@ def stores(directory, _inputs):
                     yield f"read a byte after stores into {pages:,} pages{' apart' * (step > 1)}", (time.monotonic() - began) * 1e6
 
 
+def afterwards(directory, inputs):
+    """What a reading, a listing or a change leaves for the next program."""
+    if not os.listdir(directory):
+        run(f"for d in $(seq 50); do mkdir {directory}/$d && {inputs}/loops create {directory}/$d 20 4096 1 600; done", 180)
+    os.chdir(directory)
+    run("grep -rc . .")
+    yield "grep -r again, one of 1,000 files", timed("grep -rc . .") / 1000
+    run("chmod -R u+w .")
+    yield "du after chmod -R, one of them", timed("du -s") / 1000
+    use = lambda top: [os.stat(f"{top}/f000001") for _ in range(10)]
+    yield "make a file, list, ten stats, remove it", growth.each(lambda _: (Path("1/new").touch(), os.listdir("1"), use(1), os.unlink("1/new")), range(100))
+    yield "make a directory, stat and remove it", growth.each(lambda _: (os.mkdir("2/new"), os.stat("2/new"), os.rmdir("2/new")), range(100))
+    run("ls -l . 3")
+    with other_mount(directory) as there:
+        run(f"mkdir {there}/beside && rmdir {there}/beside")
+    run("touch 3/new && rm 3/new")
+    yield "stat in a changed directory whose parent another has changed", growth.each(use, [3] * 100) / 10
+
+
+def scratch(directory, inputs):
+    """Each job works in a directory of its own, while others come and go beside it."""
+    os.mkdir(own := f"{directory}/own")
+    with beside(directory, "mkdir other; rmdir other"):
+        for row, operation in [("create a file of 4 KiB below a busy directory", "create"), ("rename it", "rename"), ("remove it", "unlink")]:
+            yield row, timed(f"{inputs}/loops {operation} {own} 300 4096 1 600 && sync {own}") / 300
+    os.rmdir(own)
+
+
+def records(directory, _inputs):
+    """Fortran opens a file for writing unless it is told otherwise."""
+    size, path = 8192, Path(directory, "f")
+    offsets = range(0, 2000 * size, size)
+    path.write_bytes(bytes(offsets.stop))
+    for row, pause, order in [("in order", 0, offsets), ("backwards", 0, offsets[::-1]), ("in order, after a pause", 1.5, offsets)]:
+        with open(path, "r+b", buffering=0) as file:
+            time.sleep(pause)
+            yield f"read 8 KiB of a file that is open for writing, {row}", growth.each(lambda at: os.pread(file.fileno(), size, at), order)
+        time.sleep(0.1)
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -442,7 +482,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats, "held": held, "stores": stores}
+    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
