@@ -277,6 +277,9 @@ impl fuser::Filesystem for Port {
         _owner: Option<fuser::LockOwner>,
         reply: fuser::ReplyWrite,
     ) {
+        if write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID) {
+            self.fs.demote(fh(handle));
+        }
         let pages = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let way = write_way(pages, flags.0);
         self.write_open((asker(r), fh(handle)), offset, data, way, reply);

@@ -134,7 +134,7 @@ impl OpenFile {
     pub(super) fn set(&self, caller: &Caller, set: &SetAttr) -> Result<(), Errno> {
         let fd = self.as_fd().ok_or(Errno::RoFs)?;
         if let Some(size) = set.size {
-            let _as_opener = Impersonation::begin(&self.0.opener)?;
+            let _as_writer = self.act_as_writer(caller)?;
             ftruncate(fd, size)?;
         }
         let kind = self.attr()?.kind;

@@ -170,13 +170,13 @@ impl Export {
                 Outcome::Done(self.remove_xattr(caller, &op.file, &op.name)?)
             }
             Operation::Fallocate(op) => {
-                Outcome::Done(find(op.open)?.fallocate(op.mode, op.offset, op.length)?)
+                Outcome::Done(find(op.open)?.fallocate(caller, op.mode, op.offset, op.length)?)
             }
             Operation::Seek(op) => Outcome::Offset(find(op.open)?.seek(op.offset, op.whence)?),
             Operation::CopyRange(op) => {
                 let (source, target) = (find(op.source)?, find(op.target)?);
                 let (from, to) = (op.source_offset, op.target_offset);
-                Outcome::Copied(source.copy_range_to(from, &target, to, op.length)?)
+                Outcome::Copied(source.copy_range_to(caller, from, &target, to, op.length)?)
             }
             Operation::GetLock(op) => {
                 Outcome::Lock(find(op.open)?.get_lock(op.owner, op.kind, op.range)?)

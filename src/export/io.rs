@@ -16,7 +16,7 @@ use super::open_file::{Body, OpenFile};
 use crate::clock;
 use crate::telemetry::metrics as m;
 use crate::types::op::{self, ReadData, Written};
-use crate::types::{Caller, Errno, FallocateMode, OpenFlags, SeekWhence};
+use crate::types::{Caller, Capabilities, Errno, FallocateMode, OpenFlags, SeekWhence};
 
 /// What O_DIRECT wants buffers aligned to; enough for every device with pages of 4 KiB.
 const DIRECT_ALIGNMENT: usize = 4096;
@@ -121,12 +121,22 @@ impl OpenFile {
         Ok(())
     }
 
+    /// Acts as who opened it: the kernel counts quotas and reserved blocks, and takes set-id bits away, by the identity of the
+    /// writing thread. The right to leave those bits does not go with a descriptor to whom it is given.
+    pub(super) fn act_as_writer(&self, caller: &Caller) -> Result<Impersonation, Errno> {
+        let opener = &self.0.opener;
+        if (opener.capabilities - caller.capabilities).contains(Capabilities::FSETID) {
+            return Impersonation::begin(&opener.without(Capabilities::FSETID));
+        }
+        Impersonation::begin(opener)
+    }
+
     /// Writes the bytes, at the end of the file if `way` says so: then as one system
     /// call, wherever `offset` says. Fewer than given only if the file system has no more room.
     ///
     /// # Errors
     /// Those of pwrite(2).
-    fn write(&self, offset: u64, data: &[u8], way: Way) -> Result<Written, Errno> {
+    fn write(&self, caller: &Caller, offset: u64, data: &[u8], way: Way) -> Result<Written, Errno> {
         let fd = self.descriptor()?;
         let data = &data[..data.len().min(Export::MAX_IO as usize)];
         let is_direct = self.flags().contains(OpenFlags::DIRECT);
@@ -136,9 +146,7 @@ impl OpenFile {
         let mut buffer = Vec::new();
         let data = if is_direct { aligned(&mut buffer, data) } else { data };
         let written = {
-            // As who opened it: the kernel takes set-id bits away, and counts quotas and reserved
-            // blocks, by the identity of the writing thread.
-            let _as_opener = Impersonation::begin(&self.0.opener)?;
+            let _as_writer = self.act_as_writer(caller)?;
             match &plain {
                 Some(plain) => write_all(plain.as_fd(), offset, data),
                 None if way == Way::Appends => {
@@ -168,9 +176,9 @@ impl OpenFile {
         };
         self.follow_flags(write, way)?;
         let written = if is_answered {
-            self.write_all_of(write, way)
+            self.write_all_of(caller, write, way)
         } else {
-            self.write(write.offset, &write.data, way)
+            self.write(caller, write.offset, &write.data, way)
         };
         // Of what was answered already nothing is left out because of another part.
         let unset = write.set.as_ref().filter(|_| is_answered || written.is_ok());
@@ -196,19 +204,25 @@ impl OpenFile {
     }
 
     /// Writes all pieces. One that is refused takes no other along, as one beyond the largest size of a file.
-    fn write_all_of(&self, write: &op::Write, way: Way) -> Result<Written, Errno> {
-        let first = self.write_whole(write.offset, &write.data, way);
+    fn write_all_of(&self, caller: &Caller, write: &op::Write, way: Way) -> Result<Written, Errno> {
+        let first = self.write_whole(caller, write.offset, &write.data, way);
         write.more.iter().fold(first, |before, piece| {
-            let size = self.write_whole(piece.offset, &piece.data, way)?.size;
+            let size = self.write_whole(caller, piece.offset, &piece.data, way)?.size;
             before.map(|before| Written { size: before.size + size, ..before })
         })
     }
 
     /// Writes all bytes. Where the file system takes a part of them, the next attempt says why.
-    fn write_whole(&self, offset: u64, data: &[u8], way: Way) -> Result<Written, Errno> {
-        let mut written = self.write(offset, data, way)?;
+    fn write_whole(
+        &self,
+        caller: &Caller,
+        offset: u64,
+        data: &[u8],
+        way: Way,
+    ) -> Result<Written, Errno> {
+        let mut written = self.write(caller, offset, data, way)?;
         while let Some(rest) = data.get(written.size as usize..).filter(|rest| !rest.is_empty()) {
-            match self.write(offset + u64::from(written.size), rest, way)?.size {
+            match self.write(caller, offset + u64::from(written.size), rest, way)?.size {
                 0 => return Err(Errno::NoSpc),
                 more => written.size += more,
             }
@@ -241,7 +255,13 @@ impl OpenFile {
     ///
     /// # Errors
     /// Those of fallocate(2).
-    pub fn fallocate(&self, mode: FallocateMode, offset: u64, length: u64) -> Result<(), Errno> {
+    pub fn fallocate(
+        &self,
+        caller: &Caller,
+        mode: FallocateMode,
+        offset: u64,
+        length: u64,
+    ) -> Result<(), Errno> {
         let fd = self.descriptor()?;
         let flags = [
             (FallocateMode::KEEP_SIZE, FallocateFlags::KEEP_SIZE),
@@ -254,7 +274,7 @@ impl OpenFile {
         .into_iter()
         .filter(|(ours, _)| mode.contains(*ours))
         .fold(FallocateFlags::empty(), |set, (_, kernel)| set | kernel);
-        let _as_opener = Impersonation::begin(&self.0.opener)?;
+        let _as_writer = self.act_as_writer(caller)?;
         Ok(rustix::fs::fallocate(fd, flags, offset, length)?)
     }
 
@@ -280,6 +300,7 @@ impl OpenFile {
     /// Those of copy_file_range(2).
     pub fn copy_range_to(
         &self,
+        caller: &Caller,
         source_offset: u64,
         target: &Self,
         target_offset: u64,
@@ -288,7 +309,7 @@ impl OpenFile {
         let (source, into) = (self.descriptor()?, target.descriptor()?);
         let length = usize::try_from(length.min(MOST_COPIED)).map_err(|_| Errno::Inval)?;
         let (mut from, mut to) = (source_offset, target_offset);
-        let _as_opener = Impersonation::begin(&target.0.opener)?;
+        let _as_writer = target.act_as_writer(caller)?;
         let copied =
             rustix::fs::copy_file_range(source, Some(&mut from), into, Some(&mut to), length)?;
         Ok(copied as u64)

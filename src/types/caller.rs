@@ -93,6 +93,12 @@ impl Caller {
             capabilities: Capabilities::empty(),
         }
     }
+
+    /// The same, but for these capabilities.
+    #[must_use]
+    pub fn without(&self, capabilities: Capabilities) -> Self {
+        Self { capabilities: self.capabilities - capabilities, ..self.clone() }
+    }
 }
 
 #[cfg(test)]

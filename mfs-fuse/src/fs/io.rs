@@ -286,6 +286,13 @@ impl MountedFs {
         }
     }
 
+    /// Somebody is about to write who may not leave set-id bits. He may have been given the descriptor by one who may.
+    pub fn demote(&self, fh: Fh) {
+        if let Some(Handle::Open(open)) = self.handles.find(fh).as_deref() {
+            open.demote();
+        }
+    }
+
     /// Writes; says how many bytes.
     pub async fn write(
         self: &Arc<Self>,
@@ -461,6 +468,7 @@ impl MountedFs {
     ) -> Result<(), Errno> {
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
+        open.demote_to(asker);
         self.settle_backlog(asker, open).await?;
         self.follow_given_up(asker, (open.node, open.home)).await?;
         let call = op::Fallocate { open: open.bring_home(asker).await?, mode, offset, length };
@@ -486,6 +494,7 @@ impl MountedFs {
         if is_mapped() {
             return Err(Errno::XDev);
         }
+        to.demote_to(asker);
         // A small file came with its opening, and goes back with the closing of its copy: copying it there takes two messages more.
         if let Ok(size @ ..=MAX_OPENED) = u32::try_from(length)
             && !from.is_at_home()
@@ -518,7 +527,8 @@ impl MountedFs {
             unless_killed(asker, pages.empty(key)).await?;
             return Err(Errno::XDev);
         }
-        copied
+        // The kernel has checked both descriptors. The home has not heard yet that O_APPEND was cleared, and does with a write.
+        copied.map_err(|errno| if errno == Errno::BadF { Errno::XDev } else { errno })
     }
 
     /// Does what changes the data of an open file.

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use mfs::sync::Mutex;
 use mfs::types::op::LockHolder;
 use mfs::types::{
-    Access, Attr, Caller, Errno, FileId, FileKind, InodeNo, LockOwner, NodeId, OpenFlags, OpenId,
-    Timestamp, op,
+    Access, Attr, Caller, Capabilities, Errno, FileId, FileKind, InodeNo, LockOwner, NodeId,
+    OpenFlags, OpenId, Timestamp, op,
 };
 
 use super::backing::{Backing, Origin};
@@ -70,6 +70,8 @@ pub struct OpenFile {
     copy: Mutex<Option<Bytes>>,
     /// Why nothing can be done through it any more.
     lost: OnceLock<Errno>,
+    /// Its opener without CAP_FSETID, once somebody has written through it who lacks that.
+    demoted: OnceLock<Box<Caller>>,
 }
 
 /// Who opened a file, and whether its home knows.
@@ -169,6 +171,7 @@ impl OpenFile {
             described,
             copy,
             lost,
+            demoted: OnceLock::new(),
         }
     }
 
@@ -289,8 +292,33 @@ impl OpenFile {
         Origin::of(asker, self.caller())
     }
 
+    /// Whether what is written through it leaves the set-id bits of the file.
+    fn keeps_set_id(&self) -> bool {
+        self.caller().capabilities.contains(Capabilities::FSETID)
+    }
+
+    /// From now on it does not, whoever writes: what several have written may go home together.
+    pub fn demote(&self) {
+        if self.keeps_set_id() {
+            let demoted = Box::new(self.caller().without(Capabilities::FSETID));
+            let _ = self.demoted.set(demoted); // another writer has done the same
+        }
+    }
+
+    /// The same if this thread, which is about to change the data, may not leave them.
+    pub fn demote_to(&self, asker: Asker) {
+        let is_opener = (asker.uid, asker.tid) == (self.caller().uid, self.caller().pid);
+        let may = || is_opener || asker.caller().capabilities.contains(Capabilities::FSETID);
+        if self.keeps_set_id() && !may() {
+            self.demote();
+        }
+    }
+
     /// Who opened it.
     pub fn caller(&self) -> &Caller {
+        if let Some(demoted) = self.demoted.get() {
+            return demoted;
+        }
         match &self.opener {
             Opener::AtHome(caller, _) => caller,
             Opener::Here(here) => here.caller.get_or_init(|| here.asker.caller()),
