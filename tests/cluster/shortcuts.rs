@@ -220,3 +220,17 @@ fn a_removed_directory_keeps_the_time_that_it_was_seen_with_last() {
 os.mkdir('d/e'); os.rmdir('d/e'); seen = os.fstat(d).st_mtime_ns; os.rmdir('d'); print(os.fstat(d).st_mtime_ns >= seen)";
     assert_eq!(python(cluster.node(1), program), "True");
 }
+
+/// The kernel takes any error of its look at the file for a refusal.
+#[test]
+fn a_user_links_a_file_that_another_mount_has_just_renamed() {
+    let cluster = Setup::nodes(2).up();
+    let program = "import os; os.umask(0); os.mkdir('d')
+for n in range(20):
+    os.mknod(f'd/old{n}', 0o666); os.stat(f'd/old{n}')
+    os.rename(f'/two/n2/data/d/old{n}', f'/two/n2/data/d/new{n}')
+    os.seteuid(1000); os.link(f'd/new{n}', f'd/link{n}'); os.seteuid(0)";
+    cluster.node(1).run(&format!(
+        "mkdir /two && mount -t mfs mfs /two && cd /mfs/n2/data && python3 -I -c \"{program}\""
+    ));
+}

@@ -55,6 +55,9 @@ impl MountedFs {
         name: &FileName,
         found: Result<(Attr, Believed), Errno>,
     ) -> Result<Named, Errno> {
+        if matches!(found, Ok(_) | Err(Errno::NoEnt)) {
+            self.inodes.displace(parent, name, found.as_ref().ok().map(|(attr, _)| attr.ino));
+        }
         match found {
             Ok((attr, believed)) => Ok(Named::Found(attr, believed)),
             Err(Errno::NoEnt) => self.let_miss(parent, name).map(Named::Absent).ok_or(Errno::NoEnt),

@@ -164,6 +164,7 @@ impl MountedFs {
         entry: Entry,
     ) -> Attr {
         let attr = self.admit(node, entry);
+        self.inodes.displace(parent, name, Some(attr.ino));
         if attr.kind == FileKind::Directory {
             self.inodes.place_first(attr.ino, parent, name);
         }

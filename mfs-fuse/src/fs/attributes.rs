@@ -215,7 +215,7 @@ impl MountedFs {
         match self.subject(ino)? {
             Subject::Top => return Self::getxattr_top(name.as_bytes()).map(Bytes::from),
             Subject::Magic | Subject::Link { .. } => return Err(Errno::NoData),
-            Subject::NodeRoot(_) | Subject::File { .. } => self.find_again(request, ino).await?,
+            Subject::NodeRoot(_) | Subject::File { .. } => self.find_to_check(request, ino).await?,
         }
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::NoData).await?;

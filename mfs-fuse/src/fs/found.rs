@@ -86,6 +86,18 @@ impl MountedFs {
         self.unless_missed(request.asker, ino, Err(Errno::Stale))
     }
 
+    /// The same for what the kernel checks permissions by. Of a file that is to get another name it would take ESTALE for a refusal
+    /// (fs/namei.c, `safe_hardlink_source`): that is made sure of with the LINK.
+    pub(super) async fn find_to_check(&self, request: &Request, ino: InodeNo) -> Result<(), Errno> {
+        let has_doubts = |(node, home)| {
+            !self.cache.node(node).doubts(since_boot(), home, Duration::ZERO).is_empty()
+        };
+        let is_linked = self.home_of(ino).is_some_and(has_doubts)
+            && !self.inodes.is_directory(ino)
+            && request.asker.is_in_link();
+        if is_linked { Ok(()) } else { self.find_again(request, ino).await }
+    }
+
     /// Asks the home whether a name leads to a file.
     async fn leads(
         &self,

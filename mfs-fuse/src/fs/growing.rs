@@ -176,7 +176,7 @@ impl MountedFs {
         fh: Option<Fh>,
     ) -> Result<Attr, Errno> {
         if fh.is_none() {
-            self.find_again(request, ino).await?;
+            self.find_to_check(request, ino).await?;
         }
         let attr = self.getattr(request, ino, fh).await?;
         self.has_looked_at(request.asker, &attr);

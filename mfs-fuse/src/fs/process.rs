@@ -220,6 +220,11 @@ impl Asker {
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| OPENS.contains(&call))
     }
 
+    /// Whether the thread is in link(2). `false` also where it cannot be read.
+    pub fn is_in_link(self) -> bool {
+        matches!(self.own_call(), Some(libc::SYS_link | libc::SYS_linkat))
+    }
+
     /// Whether the thread is in lseek(2). `false` also where it cannot be read.
     pub fn is_in_seek(self) -> bool {
         self.tid != 0 && self.system_call().is_some_and(|(call, _)| call == libc::SYS_lseek)
@@ -284,6 +289,11 @@ impl Asker {
     /// Whether the thread has found the file by a path, in a system call that looks it up once more after ESTALE.
     pub fn goes_by_path(self) -> bool {
         self.tid != 0 && self.waits_in().is_some_and(|line| names_a_path(&line))
+    }
+
+    /// Whether it is known not to have: ESTALE would go to its program.
+    pub fn goes_by_descriptor(self) -> bool {
+        self.own_call().is_some_and(|call| call != libc::SYS_io_uring_enter) && !self.goes_by_path()
     }
 
     /// The number of the system call, and its second argument.

@@ -2,7 +2,8 @@
 //!
 //! On one machine such a directory lives on, empty, as long as it is somebody's working directory. Its home
 //! knows of no such use and says ESTALE, upon which the kernel asks once more. Who comes to it again comes by
-//! a working directory or a descriptor, not by a name, and is answered here from what was last seen of it.
+//! a working directory or a descriptor, not by a name, and is answered here from what was last seen of it; so is
+//! at once who is known to come by a descriptor, since his call is not tried again.
 //!
 //! Not what is open at its home: that is answered there.
 
@@ -15,7 +16,7 @@ use super::{MountedFs, Request};
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// The answer about a file, or `instead` if it is a removed directory that the thread comes to again.
+    /// The answer about a file, or `instead` if it is a removed directory that the thread comes to again, or by a descriptor.
     pub(super) fn or_removed<T>(
         &self,
         request: &Request,
@@ -24,7 +25,9 @@ impl MountedFs {
         instead: impl FnOnce(Attr) -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         match answer {
-            Err(Errno::Stale) if self.has_missed(request.asker) => {
+            Err(Errno::Stale)
+                if self.has_missed(request.asker) || request.asker.goes_by_descriptor() =>
+            {
                 self.inodes.removed(ino).map_or(Err(Errno::Stale), instead)
             }
             answer => answer,

@@ -221,8 +221,19 @@ impl InodeMap {
     /// Notes where the kernel has a directory, unless it has it elsewhere.
     pub fn place_first(&self, number: InodeNo, parent: InodeNo, name: &FileName) {
         let mut inner = self.inner.lock();
-        if inner.by_number.get(&number).is_some_and(|known| known.place.is_none()) {
-            inner.place(number, (parent, name.clone()));
+        let place = (parent, name.clone());
+        let is_free = |known: &Known| known.place.as_deref().is_none_or(|own| *own == place);
+        if inner.by_number.get(&number).is_some_and(is_free) {
+            inner.place(number, place);
+        }
+    }
+
+    /// The kernel is told what a name leads to. Another directory that had it stays in that parent for the kernel, without a name:
+    /// it does not move with what is renamed there.
+    pub fn displace(&self, parent: InodeNo, name: &FileName, by: Option<InodeNo>) {
+        let (place, mut inner) = ((parent, name.clone()), self.inner.lock());
+        if inner.by_place.get(&place).is_some_and(|had| Some(*had) != by) {
+            inner.by_place.remove(&place);
         }
     }
 
@@ -293,6 +304,11 @@ impl InodeMap {
                 none => *none = Some(Box::new(attr.clone())),
             }
         }
+    }
+
+    /// Whether the number was seen to be that of a directory.
+    pub fn is_directory(&self, number: InodeNo) -> bool {
+        self.inner.lock().by_number.get(&number).is_some_and(|known| known.directory.is_some())
     }
 
     /// The attributes of a directory that was removed.
@@ -430,7 +446,7 @@ impl Inner {
 
     fn place(&mut self, number: InodeNo, place: (InodeNo, FileName)) {
         let Some(known) = self.by_number.get_mut(&number) else { return };
-        if known.place.as_deref() == Some(&place) {
+        if known.place.as_deref() == Some(&place) && self.by_place.get(&place) == Some(&number) {
             return;
         }
         let place = (place.0, place.1.detached());
