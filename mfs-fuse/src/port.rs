@@ -180,7 +180,7 @@ impl Port {
                     return Ok(known);
                 }
                 let attr = fs.getattr_anew(&Request::of(asker), ino, open).await;
-                fs.unless_missed(asker, ino, attr).map(|attr| (attr, reply::TTL))
+                fs.unless_missed(asker, ino, attr).map(|attr| fs.lend_if_held(attr))
             });
         }
         let sought = match open.and_then(|fh| self.fs.attr_to_seek(asker, fh)) {
@@ -201,7 +201,8 @@ impl Port {
                 )
             }
             None => self.answer("getattr", reply, move |fs| async move {
-                fs.unless_missed(asker, ino, fs.getattr_anew(&Request::of(asker), ino, open).await)
+                let attr = fs.getattr_anew(&Request::of(asker), ino, open).await;
+                fs.unless_missed(asker, ino, attr).map(|attr| fs.lend_if_held(attr))
             }),
         }
     }

@@ -104,3 +104,30 @@ fn nor_is_the_name_of_a_remote_one_looked_up_for_each_new_file_while_its_parent_
         assert!(count("Create") > 100 && count("Lookup") + count("GetAttr") < 60, "{sent}");
     }
 }
+
+#[test]
+fn attributes_come_with_a_new_extended_one_and_with_a_refusal_to_remove() {
+    let cluster = filled();
+    let n2 = cluster.node(2);
+    let sent =
+        || n2.mount_figures()["mfs_client_requests_sent_total"]["GetAttr"].as_u64().unwrap_or(0);
+    for step in ["os.setxattr('1', 'trusted.n', bytes(n))", "libc.rmdir(b'1')"] {
+        let before = sent();
+        n2.run(&format!(
+            "cd {TOP} && python3 -I -c \"import ctypes, os; libc = ctypes.CDLL(None)\n\
+             for n in range(100): {step}; os.stat('1')\""
+        ));
+        let more = sent() - before;
+        assert!(more < 30, "{step}: {more}");
+    }
+}
+
+#[test]
+fn attributes_that_were_asked_of_the_home_are_not_asked_for_again() {
+    // The attributes of a file that loses one of its names are neither told nor kept.
+    let line = "python3 -I -c \"import os; f = os.open('1/1', os.O_PATH)\n\
+                for n in range(100): os.unlink(f'1/l{n}'); os.fstat(f); os.fstat(f)\"";
+    let asked =
+        asked(filled().node(2), "for n in $(seq 0 99); do ln 1/1 1/l$n; done; ls -l 1", line);
+    assert!(asked < 370, "UNLINK, and GETATTR of the directory and the file for each: {asked}");
+}

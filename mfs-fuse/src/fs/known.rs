@@ -226,7 +226,22 @@ impl MountedFs {
         Some((attr, time))
     }
 
-    /// The same of a directory, for a kernel that only checks whether the asker may use names in it.
+    /// How long the kernel may believe attributes that were asked for: as if it had asked once more, where a lease has come with them.
+    pub fn lend_if_held(&self, attr: Attr) -> (Attr, Duration) {
+        let lend = |(node, home)| {
+            let (cache, now) = (self.cache.node(node), since_boot());
+            if self.is_read_past(&attr) || !cache.doubts(now, home, Duration::ZERO).is_empty() {
+                return None;
+            }
+            let (held, time) = cache.lend(now, home, attr.ino)?;
+            let is_same = Attr { ino: attr.ino, ..held } == attr;
+            is_same.then(|| self.believed_for((node, home), &attr, time))
+        };
+        let time = self.home_of(attr.ino).and_then(lend).unwrap_or_default();
+        (attr, time)
+    }
+
+    /// [`Self::known_attr`] of a directory, for a kernel that only checks whether the asker may use names in it.
     pub(super) fn known_permissions(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
         let attr = self.cache.node(node).attr_to_check(since_boot(), home)?;

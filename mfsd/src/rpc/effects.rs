@@ -49,8 +49,8 @@ pub(super) struct Effects<'a> {
     /// It makes a directory, whose names are known then: there are none.
     pub(super) makes_directory: bool,
     /// The name that it gives a file which had another one.
-    pub(super) renames: Option<(&'a FileId, &'a FileName)>,
-    /// The error that tells something, too: that a name is not there.
+    renames: Option<(&'a FileId, &'a FileName)>,
+    /// The error that tells something, too: that a name is not there, or stays.
     pub(super) telling_error: Option<Errno>,
     /// The open that it makes, if that is for reading or to run it and nothing else: the like of it the client may do
     /// itself.
@@ -146,7 +146,9 @@ impl<'a> Effects<'a> {
                 Self::removing(&op.parent, &op.name, PERMISSIONS).knowing(&op.known, ATTRIBUTES)
             }
             Operation::RemoveDir(op) => {
-                Self::removing(&op.parent, &op.name, REMOVED).knowing(&op.known, REMOVED)
+                let removing = Self::removing(&op.parent, &op.name, REMOVED);
+                Self { telling_error: Some(Errno::NotEmpty), ..removing }
+                    .knowing(&op.known, REMOVED)
             }
             Operation::Rename(op) => {
                 let exchanges = op.flags.contains(RenameFlags::EXCHANGE);
@@ -267,11 +269,21 @@ impl<'a> Effects<'a> {
         directories.chain(files)
     }
 
-    /// The files whose names or data it changes and whose attributes the answer does not tell.
+    /// The files whose names, data or extended attributes it changes and whose attributes the answer does not tell.
     pub(super) fn untold(&self) -> impl Iterator<Item = Subject<'a>> {
         let is_told = |file: &Subject<'a>| self.attributes == Some(Told::Of(*file));
-        let changes = self.changes.iter().filter(|(_, leases)| leases.intersects(UNTOLD));
+        let tells_none = self.attributes.is_none();
+        let changes =
+            self.changes.iter().filter(move |(_, leases)| tells_none || leases.intersects(UNTOLD));
         changes.map(|(file, _)| *file).filter(move |file| !is_told(file))
+    }
+
+    /// The name of what it has moved, or was refused to remove. Its client has dropped the attributes of that.
+    pub(super) fn named_after(&self, answer: &Answer) -> Option<(&'a FileId, &'a FileName)> {
+        match answer {
+            Ok(_) => self.renames,
+            Err(_) => self.victims.first().map(|victim| (victim.parent, victim.name)),
+        }
     }
 
     /// The files whose attributes the answer tells and that only it names.

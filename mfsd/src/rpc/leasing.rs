@@ -476,7 +476,7 @@ impl<T: Tree> Dispatch<T> {
         effects: &Effects<'_>,
         answer: &Answer,
     ) {
-        if answer.is_err() || !session.has(features::CHANGES) {
+        if !effects.tells(answer) || !session.has(features::CHANGES) {
             return;
         }
         let look = |subject| match subject {
@@ -491,11 +491,11 @@ impl<T: Tree> Dispatch<T> {
         let read = effects.directories.iter().copied().filter(|_| ends_listing(answer));
         let changed = effects.untold().chain(read);
         telling.changed = changed.filter_map(look).filter(watched).collect();
-        let moved = effects.renames.map(|(parent, name)| self.tree.entry_of_name(parent, name));
-        if let Some(Ok(Some(mut moved))) = moved
-            && self.tree.watch_found(&telling.watched, &mut moved)
+        if let Some((parent, name)) = effects.named_after(answer)
+            && let Ok(Some(mut named)) = self.tree.entry_of_name(parent, name)
+            && self.tree.watch_found(&telling.watched, &mut named)
         {
-            telling.changed.push(moved.attr);
+            telling.changed.push(named.attr);
         }
     }
 
