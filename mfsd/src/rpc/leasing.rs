@@ -2,12 +2,10 @@
 //! numbers of files, and from an answer to the leases that go with it.
 
 use std::collections::HashSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use mfs::clock::since_boot;
 use mfs::lease::{ChangeId, Touch};
 use mfs::types::op::{Listing, Open, Operation, Outcome};
 use mfs::types::{
@@ -21,6 +19,7 @@ use super::effects::{Effects, Keeping, Subject, Told, bits};
 use super::run::{Answer, Granted};
 use super::session::Session;
 use super::tree::{Guard, Tree};
+use super::write_back::Baseline;
 
 /// What is not granted on a file that is written past this daemon.
 const PAST: Leases = Leases::CONTENTS;
@@ -44,7 +43,7 @@ pub(super) struct Wish {
     /// What keeps others from the file as long as it is held, unless that is known to be there.
     guard: Option<Guard>,
     /// What the file is that its client writes then, and where.
-    written: Option<(DataVersion, Option<PathBuf>)>,
+    written: Option<Baseline>,
 }
 
 /// A reading whose answer may be remembered.
@@ -181,12 +180,13 @@ impl<T: Tree> Dispatch<T> {
         let Ok(Outcome::Data(read)) = answer else { return Leases::empty() };
         let granted =
             reading.grant_data(session.id, fill, ino, || session.opens.lock().writes(ino));
-        if let Some(version) = version.filter(|_| granted.contains(Leases::DATA_WRITE)) {
-            let (writers, writer) = (&self.coherence.writers, (session.owner, session.id));
+        if let Some((open, version)) = open.zip(version)
+            && granted.contains(Leases::DATA_WRITE)
+        {
             // Of a writer it is known already.
-            let open = open.filter(|_| !writers.has(&session.owner, ino));
-            let place = open.as_ref().and_then(T::path_of);
-            writers.granted(since_boot(), writer, ino, version, place);
+            let is_known = self.coherence.writers.has(&session.owner, ino);
+            let place = if is_known { None } else { T::path_of(&open) };
+            self.note_writer(session, Baseline::of::<T>(&open, version, place));
             read.version = Some(version);
         }
         // After that: its local changes are noticed as those of a file that has a writer.
@@ -318,7 +318,7 @@ impl<T: Tree> Dispatch<T> {
         let told = opened.into_iter().chain(&telling.changed).find(|attr| attr.ino == ino)?;
         let version = DataVersion::of(told);
         let guard = self.guard_writer(session, &open, version)?;
-        let written = Some((version, T::path_of(&open)));
+        let written = Some(Baseline::of::<T>(&open, version, T::path_of(&open)));
         Some(Wish { touch: (ino, Leases::WRITE_BEHIND), guard: Some(guard), written })
     }
 
@@ -449,11 +449,8 @@ impl<T: Tree> Dispatch<T> {
         let changed = changed.into_iter().zip(others).filter(|(_, granted)| !granted.is_empty());
         let changed = changed.map(|(attr, _)| attr).collect();
         // Before the answer: who keeps something back is a writer.
-        if let (Some((ino, _)), Some((version, place))) =
-            (last.filter(|_| !more.is_empty()), written)
-        {
-            let writer = (session.owner, session.id);
-            self.coherence.writers.granted(since_boot(), writer, ino, version, place);
+        if let Some(written) = written.filter(|_| !more.is_empty()) {
+            self.note_writer(session, written);
         }
         if let (true, Ok(Outcome::Opened(opened))) = (more.is_empty(), answer) {
             opened.data = Bytes::new(); // nobody could use it

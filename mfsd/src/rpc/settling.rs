@@ -3,8 +3,8 @@
 //! A mount that greets again has forgotten its leases, but what programs have stored under them reaches this
 //! node only afterwards. Until it says that it has (ReturnLease without files), or cannot come any more, what
 //! a file holds is not known: whoever reads data waits. So does who wants a lock: a mount says it when it has taken its own
-//! again. Changes do not, beyond the grace of the leases: the
-//! writing back is one.
+//! again. Changes wait, beyond the grace of the leases, only for the last writer of their own file: if they came first, what that
+//! writes back would be a conflict.
 //!
 //! Lock order: `Settling::inner` is a leaf; what waited goes on without it.
 
@@ -32,6 +32,15 @@ struct Inner {
     known: bool,
     until: Duration,
     waiting: Vec<Box<dyn FnOnce() + Send>>,
+    following: Vec<Follower>,
+}
+
+/// A request of a client that waits for one writer.
+struct Follower {
+    client: u64,
+    writer: u64,
+    holds_up: bool,
+    go_on: Box<dyn FnOnce() + Send>,
 }
 
 // === impl Settling ===
@@ -41,7 +50,8 @@ impl Settling {
     pub(super) fn after(grace: Option<&Grace>) -> Self {
         let awaited = grace.map(|grace| grace.awaited.clone()).unwrap_or_default();
         let until = grace.map_or(Duration::ZERO, |grace| grace.until + AFTERWARDS);
-        let inner = Inner { known: !awaited.is_empty(), awaited, until, waiting: Vec::new() };
+        let (waiting, following) = Default::default();
+        let inner = Inner { known: !awaited.is_empty(), awaited, until, waiting, following };
         Self { over: AtomicBool::new(grace.is_none()), inner: Mutex::new(inner) }
     }
 
@@ -67,6 +77,30 @@ impl Settling {
         None
     }
 
+    /// The same for a job that is to come after what `writer` has kept. If it `holds_up` its own client, which cannot
+    /// settle meanwhile, it does not wait in a circle.
+    pub(super) fn follow<J: Send + 'static>(
+        &self,
+        client: u64,
+        writer: u64,
+        holds_up: bool,
+        job: J,
+        resume: impl FnOnce(J) + Send + 'static,
+    ) -> Option<J> {
+        let mut inner = self.inner.lock();
+        let is_circle = client == writer || holds_up && inner.waits_for(writer, client);
+        if self.is_over() || is_circle || !inner.awaited.contains(&writer) {
+            return Some(job);
+        }
+        inner.following.push(Follower {
+            client,
+            writer,
+            holds_up,
+            go_on: Box::new(move || resume(job)),
+        });
+        None
+    }
+
     /// Whether it is known what files hold.
     pub(super) fn is_over(&self) -> bool {
         self.over.load(Ordering::Acquire)
@@ -79,8 +113,12 @@ impl Settling {
         }
         let mut inner = self.inner.lock();
         if inner.awaited.remove(&client) && inner.awaited.is_empty() && inner.known {
-            self.end(inner);
+            return self.end(inner);
         }
+        let due: Vec<_> =
+            inner.following.extract_if(.., |follower| follower.writer == client).collect();
+        drop(inner);
+        due.into_iter().for_each(|follower| (follower.go_on)());
     }
 
     /// Time has passed.
@@ -96,7 +134,8 @@ impl Settling {
 
     fn end(&self, mut inner: mfs::sync::MutexGuard<'_, Inner>) {
         self.over.store(true, Ordering::Release);
-        let waiting = std::mem::take(&mut inner.waiting);
+        let mut waiting = std::mem::take(&mut inner.waiting);
+        waiting.extend(inner.following.drain(..).map(|follower| follower.go_on));
         drop(inner);
         waiting.into_iter().for_each(|go_on| go_on());
     }
@@ -105,6 +144,20 @@ impl Settling {
 impl std::fmt::Debug for Settling {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Settling").field(&self.over).finish()
+    }
+}
+
+// === impl Inner ===
+
+impl Inner {
+    /// Whether a client cannot settle before another has.
+    fn waits_for(&self, client: u64, other: u64) -> bool {
+        let (mut reached, mut next) = (HashSet::new(), vec![client]);
+        while let Some(client) = next.pop() {
+            let own = self.following.iter().filter(|job| job.holds_up && job.client == client);
+            next.extend(own.map(|job| job.writer).filter(|writer| reached.insert(*writer)));
+        }
+        reached.contains(&other)
     }
 }
 
@@ -140,6 +193,26 @@ mod tests {
         settling.settled(6);
         assert_eq!(ran.load(Ordering::Relaxed), 3);
         assert!(read(&settling, 1, false, &ran));
+    }
+
+    #[test]
+    fn a_writer_is_followed_but_not_in_a_circle() {
+        let settling = Settling::after(Some(&Grace { awaited: [5, 6, 7].into(), until: UNTIL }));
+        let (go_on, gone) = std::sync::mpsc::channel();
+        let waits = |client, writer| {
+            let go_on = go_on.clone();
+            settling
+                .follow(client, writer, true, client, move |job| go_on.send(job).unwrap())
+                .is_none()
+        };
+        assert!(!waits(5, 5) && !waits(5, 1));
+        assert!(waits(5, 6) && waits(6, 7) && waits(1, 5));
+        assert!(!waits(7, 5) && !waits(6, 5));
+        assert!(settling.follow(7, 5, false, (), drop).is_none(), "7 settles all the same");
+        settling.settled(7);
+        assert!(gone.try_iter().eq([6]) && !waits(6, 7));
+        settling.tick(UNTIL + AFTERWARDS);
+        assert!(gone.try_iter().eq([5, 1]) && !waits(1, 5));
     }
 
     #[test]

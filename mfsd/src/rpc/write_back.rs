@@ -7,6 +7,7 @@
 //! Not here: what is known of who has changed a file (`writers`), where a copy is made (`mfs::export`).
 
 use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use mfs::clock::since_boot;
@@ -28,6 +29,29 @@ struct Target<'a, T: Tree> {
     session: &'a Session<T>,
     open: T::Open,
     ino: InodeNo,
+}
+
+/// A file as it is when a session is let write it unseen: others can only have changed or removed it after that.
+pub(super) struct Baseline {
+    ino: InodeNo,
+    version: DataVersion,
+    place: Option<PathBuf>,
+    /// As is one of tmpfile(3).
+    is_removed: bool,
+}
+
+// === impl Baseline ===
+
+impl Baseline {
+    /// That of a file of this version, at `place` if that was looked for; after [`Dispatch::settle_writer`].
+    pub(super) fn of<T: Tree>(
+        open: &T::Open,
+        version: DataVersion,
+        place: Option<PathBuf>,
+    ) -> Self {
+        let is_removed = place.is_none() && T::is_removed(open);
+        Self { ino: T::file_of(open).1, version, place, is_removed }
+    }
 }
 
 // === impl Dispatch ===
@@ -86,6 +110,16 @@ impl<T: Tree> Dispatch<T> {
         // If it was changed since, the new bytes would be taken for those of the lost lease.
         let new = self.coherence.writers.judge(&session.owner, T::file_of(open).1, told, |_| true);
         (new != Judgement::Changed).then_some(guard)
+    }
+
+    /// The session was granted the lease.
+    pub(super) fn note_writer(&self, session: &Session<T>, baseline: Baseline) {
+        let (writers, Baseline { ino, version, place, is_removed }) =
+            (&self.coherence.writers, baseline);
+        writers.granted(since_boot(), (session.owner, session.id), ino, version, place);
+        if is_removed {
+            writers.knows_removal(&session.owner, ino);
+        }
     }
 
     /// The turn of a file, if the session is a writer of it that has lost its lease.
@@ -192,7 +226,7 @@ impl<T: Tree> Dispatch<T> {
             for (ino, _) in removed.filter(|(ino, _)| writers.has(owner, *ino)) {
                 let open = session.opens.lock().of_file(*ino);
                 if open.is_none_or(|open| T::is_removed(&open)) {
-                    writers.removed_by(owner, *ino);
+                    writers.knows_removal(owner, *ino);
                 }
             }
         }

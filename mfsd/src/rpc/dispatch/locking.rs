@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mfs::clock::{self, since_boot};
+use mfs::clock;
 use mfs::types::op::{LockFamily, LockKind, Operation, Outcome, SetLock};
 use mfs::types::{DataVersion, Errno, FileKind, InodeNo, Leases, OpenId};
 use mfs::wire::{Failure, features};
@@ -13,6 +13,7 @@ use super::super::run::{Answer, Granted};
 use super::super::session::Session;
 use super::super::sink::Executed;
 use super::super::tree::Tree;
+use super::super::write_back::Baseline;
 use super::{Dispatch, Job};
 
 // === impl Dispatch ===
@@ -43,8 +44,7 @@ impl<T: Tree> Dispatch<T> {
         let leases = granted.iter().fold(Leases::empty(), |all, granted| all | *granted);
         if leases.contains(Leases::WRITE_BEHIND) {
             let (version, place) = (DataVersion::of(&attr), T::path_of(&open));
-            let writer = (session.owner, session.id);
-            self.coherence.writers.granted(since_boot(), writer, ino, version, place);
+            self.note_writer(session, Baseline::of::<T>(&open, version, place));
         }
         let changed = if leases.contains(Leases::ATTRIBUTES) { vec![attr] } else { Vec::new() };
         Some(Granted { leases, changed })

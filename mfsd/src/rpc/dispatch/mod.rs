@@ -12,6 +12,7 @@ mod locking;
 mod reading;
 mod releasing;
 mod removing;
+mod unsettled;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +25,7 @@ use mfs::export::in_one_go;
 use mfs::failpoint::{self, Point};
 use mfs::lease::Touch;
 use mfs::sync::Mutex;
-use mfs::types::op::{Create, GetAttr, Open, Operation, Outcome, SetLock};
+use mfs::types::op::{Create, Open, Operation, Outcome, SetLock};
 use mfs::types::{
     Caller, DataVersion, Epoch, Errno, InodeNo, Leases, NodeId, OpenFlags, OpenId, RequestId,
     Verifier,
@@ -36,10 +37,9 @@ pub(super) use self::convoys::Convoys;
 use self::entering::enter;
 use self::lines::{Head, Lines};
 use super::coherence::{Asked, Asker, ChangeHold, ClaimHold, Coherence};
-use super::effects::{Effects, Keeping};
+use super::effects::Effects;
 use super::lane;
 use super::lapsed::Lapsed;
-use super::ledger;
 use super::limits::Limits;
 use super::lock_waiters::LockWaiters;
 use super::neighbours::Neighbours;
@@ -261,43 +261,6 @@ impl<T: Tree> lane::Threads for Dispatch<T> {
 // === impl Job ===
 
 impl<T: Tree> Job<T> {
-    /// Begins it, as soon as no other session remembers what it changes, and what it reads is known. Whether that is
-    /// at once.
-    fn announce(self) -> bool {
-        let dispatch = &self.dispatch;
-        if dispatch.settling.is_over() {
-            return self.announce_settled();
-        }
-        let effects = self.effects();
-        let is_look = matches!(
-            self.operation,
-            Operation::Lookup(_) | Operation::GetAttr(_) | Operation::ReadDir(_)
-        );
-        let is_of_open =
-            matches!(self.operation, Operation::GetAttr(GetAttr { open: Some(_), .. }));
-        let fills = match effects.looks {
-            Some((_, keeping)) => keeping == Keeping::Pages,
-            // The mounts of before have locks to take again.
-            None if locking::comes_after_reclaims(&self.operation) => false,
-            // What programs were answered by the mounts of before may not be done yet; none needs to look for that. But
-            // the attributes of an open file are part of a fill, which its mount waits for before it has settled.
-            None if is_look && dispatch.tree.may_be_told_later() => is_of_open,
-            // What was kept back changes sizes and times, too.
-            None if effects.attributes.is_some() && !dispatch.coherence.writers.is_empty() => true,
-            None => {
-                drop(effects);
-                return self.announce_settled();
-            }
-        };
-        drop(effects);
-        let (dispatch, client) = (Arc::clone(&self.dispatch), ledger::name_of(&self.session.owner));
-        let later = |job: Self| {
-            let _ = job.announce_settled(); // it was not begun at once
-        };
-        let job = dispatch.settling.delay(client, fills, self, later);
-        job.is_some_and(Self::announce_settled)
-    }
-
     fn announce_settled(mut self) -> bool {
         let intent = self.dispatch.intend(&self.session, &self.operation);
         let coherence = Arc::clone(&self.dispatch.coherence);

@@ -224,6 +224,14 @@ impl Writers {
             && self.inner.lock().files.get_mut(&ino).is_some_and(|f| f.find(owner).is_some())
     }
 
+    /// Who has held the lease on the file last.
+    pub(super) fn last(&self, ino: InodeNo) -> Option<Owner> {
+        let inner = self.inner.lock();
+        let writers = inner.files.get(&ino)?.writers.iter().map(|writer| &writer.known);
+        // The daemon before has left whole seconds.
+        writers.max_by_key(|known| (known.at, known.latest.ctime)).map(|known| known.owner)
+    }
+
     /// What keeps others from changing the file.
     pub(super) fn turn(&self, ino: InodeNo) -> Turn {
         let mut turn = Turn::default();
@@ -341,8 +349,8 @@ impl Writers {
         });
     }
 
-    /// A client has taken the last name of the file away itself: it knows that it is gone.
-    pub(super) fn removed_by(&self, owner: &Owner, ino: InodeNo) {
+    /// A client has taken the last name of the file away itself, or was granted its lease after that.
+    pub(super) fn knows_removal(&self, owner: &Owner, ino: InodeNo) {
         self.change(ino, |file| {
             if let Some(writer) = file.find(owner) {
                 writer.known.removed = true;

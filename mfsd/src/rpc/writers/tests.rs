@@ -221,7 +221,7 @@ fn the_next_daemon_knows_who_has_changed_what_since_whom() {
     writers.change_by(Some(&b), INO);
     writers.copied(NOW, (a, session(1)), INO, [1, 3].map(version), "/d/copy".into());
     writers.granted(NOW, (a, session(1)), other, version(3), None);
-    writers.removed_by(&a, other);
+    writers.knows_removal(&a, other);
     writers.granted(NOW, (b, session(2)), other, version(3), None);
     writers.returned(session(2), other, Duration::MAX);
     let then = next(memory.words());

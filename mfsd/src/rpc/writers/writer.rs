@@ -50,7 +50,7 @@ pub(in crate::rpc) struct Known {
     pub(super) others: Others,
     /// Others had changed the file before this lease, and after an earlier one that was lost.
     pub(super) renewed: bool,
-    /// It has taken a name of the file away itself.
+    /// It has taken the last name of the file away itself, or there was none when it was granted the lease.
     pub(super) removed: bool,
     /// When it was last known to hold the lease.
     pub(super) at: Duration,

@@ -1,0 +1,85 @@
+//! Which requests wait after a restart, until the mounts of before have brought what they had kept.
+//!
+//! Not here: who those are (`settling`).
+
+use std::sync::Arc;
+
+use mfs::types::Leases;
+use mfs::types::op::{GetAttr, Operation, Read};
+
+use super::super::effects::{Keeping, Subject};
+use super::super::ledger;
+use super::super::session::Owner;
+use super::super::tree::Tree;
+use super::{Job, locking};
+
+// === impl Job ===
+
+impl<T: Tree> Job<T> {
+    /// Begins it, as soon as no other session remembers what it changes, and what it reads is known. Whether that is
+    /// at once.
+    pub(super) fn announce(self) -> bool {
+        if self.dispatch.settling.is_over() {
+            return self.announce_settled();
+        }
+        let Some(writer) = self.last_writer() else { return self.announce_unsettled() };
+        let (dispatch, client) = (Arc::clone(&self.dispatch), ledger::name_of(&self.session.owner));
+        let later = |job: Self| {
+            let _ = job.announce_unsettled(); // it was not begun at once
+        };
+        // While others are unanswered a kernel may have pages locked, or write none back.
+        let holds_up = !matches!(
+            self.operation,
+            Operation::Write(_) | Operation::Sync(_) | Operation::Read(Read { pages: false, .. })
+        );
+        let job = dispatch.settling.follow(client, ledger::name_of(&writer), holds_up, self, later);
+        job.is_some_and(Self::announce_unsettled)
+    }
+
+    /// Who may have stored into the file whose data it changes or reads.
+    fn last_writer(&self) -> Option<Owner> {
+        // By these its own client settles.
+        match &self.operation {
+            Operation::Write(write) if write.pages || write.known.is_some() => return None,
+            Operation::Open(open) if open.proof.is_some() => return None,
+            _ => {}
+        }
+        let effects = self.effects();
+        let changed =
+            effects.changes.iter().find(|(_, leases)| leases.contains(Leases::DATA_WRITE));
+        let read = effects.looks.map(|(open, _)| Subject::Open(open));
+        let file = changed.map(|(file, _)| *file).or(read).or(effects.follows)?;
+        self.dispatch.coherence.writers.last(self.dispatch.number(&self.session, file)?)
+    }
+
+    fn announce_unsettled(self) -> bool {
+        let (dispatch, effects) = (&self.dispatch, self.effects());
+        let is_look = matches!(
+            self.operation,
+            Operation::Lookup(_) | Operation::GetAttr(_) | Operation::ReadDir(_)
+        );
+        let is_of_open =
+            matches!(self.operation, Operation::GetAttr(GetAttr { open: Some(_), .. }));
+        let fills = match effects.looks {
+            Some((_, keeping)) => keeping == Keeping::Pages,
+            // The mounts of before have locks to take again.
+            None if locking::comes_after_reclaims(&self.operation) => false,
+            // What programs were answered by the mounts of before may not be done yet; none needs to look for that. But
+            // the attributes of an open file are part of a fill, which its mount waits for before it has settled.
+            None if is_look && dispatch.tree.may_be_told_later() => is_of_open,
+            // What was kept back changes sizes and times, too.
+            None if effects.attributes.is_some() && !dispatch.coherence.writers.is_empty() => true,
+            None => {
+                drop(effects);
+                return self.announce_settled();
+            }
+        };
+        drop(effects);
+        let (dispatch, client) = (Arc::clone(&self.dispatch), ledger::name_of(&self.session.owner));
+        let later = |job: Self| {
+            let _ = job.announce_settled(); // it was not begun at once
+        };
+        let job = dispatch.settling.delay(client, fills, self, later);
+        job.is_some_and(Self::announce_settled)
+    }
+}
