@@ -473,6 +473,38 @@ def records(directory, _inputs):
         time.sleep(0.1)
 
 
+def mapped(directory, _inputs):
+    """Databases that read through a mapping and write by write(2)."""
+    page, path, dice = mmap.PAGESIZE, Path(directory, "f"), random.Random(1)
+    for row, second in [("as bbolt", os.devnull), ("open in two ways, as LMDB", path)]:
+        path.write_bytes(bytes(4000 * page))
+        with open(path, "r+b", buffering=0) as file, open(os.open(second, os.O_WRONLY | os.O_DSYNC), "wb"), mmap.mmap(file.fileno(), 0) as mapping:
+            def commit(_number):
+                places = dice.sample(range(0, len(mapping), page), 50)
+                for at in places:
+                    os.pwrite(file.fileno(), bytes(page), at)
+                os.fdatasync(file.fileno())
+                return [mapping[at] for at in places]
+            mapping.read()
+            yield f"write 50 pages of a mapped file, sync, load them; {row}", growth.each(commit, range(20))
+        path.unlink()
+    with contextlib.closing(sqlite3.connect(path)) as base:
+        def insert(rows):
+            with base:
+                base.executemany("insert into t values (?, ?)", [(dice.randbytes(16), bytes(100)) for _ in range(rows)])
+        base.executescript("pragma mmap_size = 268435456; create table t (key primary key, value)")
+        insert(30_000)
+        base.execute("select count(value) from t").fetchall()
+        yield "sqlite with mmap_size, a transaction of 100 rows", growth.each(insert, [100] * 10)
+    path.write_bytes(bytes(1 << 20))
+    with open(path, "r+b") as file, mmap.mmap(file.fileno(), 0) as mapping:
+        def grow(length):
+            mapping.write(bytes(length))
+            mapping.resize(len(mapping) + length)
+        yield "fill 1 MiB of a mapping and lengthen it", growth.each(grow, [1 << 20] * 10)
+    path.unlink()
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -482,7 +514,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records}
+    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

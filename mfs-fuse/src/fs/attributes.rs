@@ -143,6 +143,7 @@ impl MountedFs {
             };
         }
         self.settle_closed(request.asker, key).await?;
+        let before = self.cache.node(key.0).attr_if_held(since_boot(), key.1).map(|attr| attr.size);
         let own = self.change(place.node, place.home);
         let file = (place.node, &change.file);
         let mut answer = self.call_to_change(file, backing, &origin, change.clone()).await;
@@ -156,6 +157,13 @@ impl MountedFs {
             }
         }
         own.end_attr(since_boot(), &answer);
+        match change.set.size {
+            Some(size) if answer.result.is_ok() && before != Some(size) => {
+                self.cache.pages.resized(key)
+            }
+            Some(_) => self.cache.pages.changed(key),
+            None => {}
+        }
         let instead = |attr| Ok(Self::change_removed(attr, &change.set));
         let attr = self.or_removed(request, ino, answer.result, instead)?;
         if change.set.size == Some(0) {

@@ -67,6 +67,11 @@ impl Backlog {
         self.inner.lock().files.contains_key(&key)
     }
 
+    /// Whether something of any file of a node does.
+    pub(super) fn has_of(&self, node: NodeId) -> bool {
+        self.inner.lock().files.keys().any(|(home, _)| *home == node)
+    }
+
     /// Takes in what is to be written after all else of the file. Whether it is the first, so that somebody must
     /// begin to write.
     pub(super) fn push(&self, key: Key, piece: Piece) -> Result<bool, Full> {

@@ -67,6 +67,7 @@ impl MountedFs {
         let is_new = self.inodes.number_of(&file).is_none();
         let mut attr = self.admit(place.node, entry);
         let (node, home) = (place.node, place.home);
+        self.cache.pages.changed((node, home));
         if !is_new {
             attr = self.believed_anyhow(request, (node, home), attr).await;
         }

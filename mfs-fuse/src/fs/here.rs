@@ -151,7 +151,20 @@ impl MountedFs {
     /// [`Self::read`] of what is remembered.
     pub fn known_read(&self, fh: Fh, (offset, size): (u64, u32), pages: bool) -> Option<Bytes> {
         let data = || self.known_data(fh, offset, size);
-        if pages { self.known_pages(fh, (offset, size), data) } else { data() }
+        if !pages {
+            return data();
+        }
+        self.known_pages(fh, (offset, size), data)
+            .or_else(|| self.written_pages(fh, (offset, size)))
+    }
+
+    /// Pages that the kernel has dropped because they were written here.
+    fn written_pages(&self, fh: Fh, read: (u64, u32)) -> Option<Bytes> {
+        let handle = self.handles.find(fh)?;
+        let open =
+            handle.as_open().filter(|open| open.kept.get().is_some() && open.check().is_ok())?;
+        let refill = || self.cache.pages.refill((open.node, open.home), open.ino, read);
+        self.cache.node(open.node).is_valid(since_boot()).then(refill).flatten()
     }
 
     fn known_data(&self, fh: Fh, offset: u64, size: u32) -> Option<Bytes> {

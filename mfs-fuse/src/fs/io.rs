@@ -1,4 +1,6 @@
-//! Open files: opening, reading, writing, closing.
+//! Open files: opening, reading, closing.
+//!
+//! Not here: write(2) (`writing`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,13 +14,13 @@ use mfs::types::{
 };
 use mfs::wire::MAX_OPENED;
 
-use super::backing::{Backing, Origin};
+use super::backing::Backing;
 use super::handle_map::{Fh, Handle, Leaving, OpenFile, Opener};
 use super::home_open::HomeOpen;
 use super::process::Asker;
 use super::stretches::READ_AHEAD;
 use super::write_back::is_away;
-use super::write_behind::{Used, attr_in, unless_killed};
+use super::write_behind::unless_killed;
 use super::{MountedFs, Place, Request};
 
 /// How often pages are read again that came without a lease: some seconds.
@@ -37,19 +39,6 @@ pub struct Opened {
     pub keeps: Keeps,
 }
 
-/// How something is written.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct WriteWay {
-    /// It was stored through a mapping.
-    pub pages: bool,
-    /// At the end of the file.
-    pub appends: bool,
-    /// Past the page cache of its home.
-    pub direct: bool,
-    /// It is on the disk when that is answered, as with fsync(2); `true`: without what only describes the file.
-    pub sync: Option<bool>,
-}
-
 /// What the kernel may do with the pages that it keeps of a file, as one more open of it is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keeps {
@@ -63,15 +52,6 @@ pub enum Keeps {
     Reads,
     /// They stay as they are, and more are read: the open is the mount's own (`preloads`).
     Preloads,
-}
-
-// === impl WriteWay ===
-
-impl WriteWay {
-    /// Whether its home may hear of it later.
-    pub fn may_wait(self) -> bool {
-        self == Self::default()
-    }
 }
 
 // === impl MountedFs ===
@@ -101,6 +81,7 @@ impl MountedFs {
             let answer = place.backing.call_leased(&origin, call).await.map(attr_of);
             self.may_write_behind(place.node, stamp, &answer);
             own.end_attr(since_boot(), &answer);
+            self.cache.pages.changed((place.node, place.home));
             self.inodes.may_end_at(ino, 0);
             answer.result.inspect(|_| self.conflicts.settle((place.node, place.home)))?.kind
         } else if access.writes() {
@@ -219,7 +200,7 @@ impl MountedFs {
         let pages = pages && matches!(open.backing, Backing::Remote(_));
         let read = op::Read { open: open.bring_home(asker).await?, offset, size, pages };
         let result = if pages {
-            self.fill(open, &open.origin(asker), read).await
+            self.fill(open, asker, read).await
         } else {
             self.pass_pages(open);
             self.read_once(open, asker, read).await
@@ -239,9 +220,9 @@ impl MountedFs {
 
     /// Reads what the kernel keeps, under a lease.
     async fn fill(
-        &self,
+        self: &Arc<Self>,
         open: &OpenFile,
-        origin: &Origin<'_>,
+        asker: Asker,
         read: op::Read,
     ) -> Result<op::ReadData, Errno> {
         let (pages, key) = (&self.cache.pages, (open.node, open.home));
@@ -249,10 +230,12 @@ impl MountedFs {
         let cache = self.cache.node(open.node);
         let opens = || cache.reading(since_boot(), open.home).is_some();
         let mut filling = pages.begin(key, open.ino, (read.offset, read.size), opens()).await;
+        // Once more: only who keeps something back from now on knows of this reading.
+        self.settle_backlog(asker, open).await?;
         let mut again = 0;
         loop {
             let stamp = cache.reading(since_boot(), open.home);
-            let answer = open.backing.call_leased(origin, read.clone()).await;
+            let answer = open.backing.call_leased(&open.origin(asker), read.clone()).await;
             let leases = match &answer.result {
                 // A node that grants no leases, or has none to grant any more.
                 _ if again > MOST_FILLS || !cache.is_granting() => Leases::DATA_ONCE,
@@ -284,80 +267,6 @@ impl MountedFs {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
-    }
-
-    /// Somebody is about to write who may not leave set-id bits. He may have been given the descriptor by one who may.
-    pub fn demote(&self, fh: Fh) {
-        if let Some(Handle::Open(open)) = self.handles.find(fh).as_deref() {
-            open.demote();
-        }
-    }
-
-    /// Writes; says how many bytes.
-    pub async fn write(
-        self: &Arc<Self>,
-        asker: Asker,
-        fh: Fh,
-        offset: u64,
-        data: Bytes,
-        way: WriteWay,
-    ) -> Result<u32, Errno> {
-        let handle = self.handle(asker, fh).await?;
-        let open = file_of(&handle)?;
-        if way.pages {
-            self.write_rest((fh, open), offset.saturating_add(data.len() as u64)).await;
-            return self.write_back(asker, &handle, offset, &data).await;
-        }
-        open.writer.store(asker.tid, Relaxed);
-        let key = (open.node, open.home);
-        self.follow_given_up(asker, key).await?;
-        if open.writes_behind {
-            self.make_room(asker, key).await?;
-            if way.may_wait()
-                && let Some(size) = self.write_later(asker, fh, offset, &data)
-            {
-                return Ok(size);
-            }
-        }
-        self.pass_pages(open);
-        let _crossing = self.cache.pages.begin_write(key, offset, data.len()).await;
-        self.settle_backlog(asker, open).await?;
-        let number = open.bring_home(asker).await?;
-        let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
-        let is_last = used.inspect(|used| used.writes(data.len())).is_some_and(Used::is_brief);
-        let unleased = || self.cache.behind.begin_unleased(key, self.cache.node(open.node));
-        let returning = is_last.then(unleased).flatten();
-        let write = op::Write {
-            open: number,
-            offset,
-            data,
-            pages: false,
-            known: None,
-            more: Vec::new(),
-            delay: Duration::ZERO,
-            set: None,
-            sync: way.sync.filter(|_| !open.syncs),
-            returns: returning.is_some(),
-            appends: Some(way.appends),
-            buffered: !way.direct,
-        };
-        let cache = self.cache.node(open.node);
-        let (stamp, own) = (cache.stamp(), self.change(open.node, open.home));
-        let answer = open.backing.call_leased(&open.origin(asker), write).await;
-        if open.writes_behind
-            && let Some(attr) = attr_in(&answer.changed, open.home)
-        {
-            self.cache.behind.granted(&cache, stamp, open.node, answer.leases, attr);
-        }
-        if let Some(returning) = returning {
-            returning.end(since_boot(), &answer);
-        }
-        own.end(since_boot(), &answer);
-        let written = answer.result?;
-        self.cache.pages.wrote(key, None, written.version);
-        self.inodes.reaches(open.ino, offset.saturating_add(written.size.into()));
-        self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
-        Ok(written.size)
     }
 
     /// One descriptor of an open was closed.
@@ -541,6 +450,7 @@ impl MountedFs {
         let own = self.change(open.node, open.home);
         let answer = open.backing.call_leased(&open.origin(asker), call).await;
         own.end(since_boot(), &answer);
+        self.cache.pages.changed((open.node, open.home));
         answer.result
     }
 

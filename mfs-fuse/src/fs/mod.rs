@@ -78,6 +78,7 @@ pub mod turns;
 mod unpassed;
 mod write_back;
 pub mod write_behind;
+mod writing;
 mod written;
 
 use std::sync::Arc;
@@ -91,7 +92,7 @@ use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, NodeId,
 pub use self::absent::Named;
 pub use self::attributed::AttributedPage;
 pub use self::backing::Terms;
-pub use self::io::{Keeps, Opened, WriteWay};
+pub use self::io::{Keeps, Opened};
 use self::kept_listings::KeptListings;
 pub use self::kept_listings::OpenedDirectory;
 pub use self::known::Believed;
@@ -100,6 +101,7 @@ pub use self::moved::NameCache;
 use self::preloads::Preloads;
 use self::priming::Priming;
 pub use self::priming::PrimingPage;
+pub use self::writing::WriteWay;
 
 use self::accesses::Accesses;
 use self::ahead::Unfinished;

@@ -293,7 +293,7 @@ impl OpenFile {
     }
 
     /// Whether what is written through it leaves the set-id bits of the file.
-    fn keeps_set_id(&self) -> bool {
+    pub fn keeps_set_id(&self) -> bool {
         self.caller().capabilities.contains(Capabilities::FSETID)
     }
 
@@ -307,9 +307,7 @@ impl OpenFile {
 
     /// The same if this thread, which is about to change the data, may not leave them.
     pub fn demote_to(&self, asker: Asker) {
-        let is_opener = (asker.uid, asker.tid) == (self.caller().uid, self.caller().pid);
-        let may = || is_opener || asker.caller().capabilities.contains(Capabilities::FSETID);
-        if self.keeps_set_id() && !may() {
+        if self.keeps_set_id() && !asker.caller().capabilities.contains(Capabilities::FSETID) {
             self.demote();
         }
     }

@@ -200,6 +200,9 @@ impl MountedFs {
         let written = self.change_data(open, asker, write).await?;
         self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
         self.cache.pages.wrote((open.node, open.home), known, written.version);
+        if let Some(version) = written.version {
+            self.cache.behind.knows((open.node, open.home), version);
+        }
         if let Some(copy) = written.apart {
             self.note_conflict(open, &copy);
         }

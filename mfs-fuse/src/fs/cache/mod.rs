@@ -249,13 +249,16 @@ impl LeaseKeeper for Cache {
         self.bring_home(node);
         self.growing.follow_all(node);
         let (written, pages) = (self.behind.lost(node), Arc::clone(&self.pages));
-        let later = self.later.of_node(Some(node));
+        let (later, expired) = (self.later.of_node(Some(node)), self.node(node).expire_all());
         let returns = (session.features & features::SETTLES != 0).then(|| session.returns.clone());
+        let fs = self.finder.get().cloned().unwrap_or_default();
+        let has_backlog = move || fs.upgrade().is_some_and(|fs| fs.backlog.has_of(node));
         tokio::spawn(async move {
             written.await;
             later.done().await;
+            expired.await;
             if let Some(returns) = returns {
-                pages.settle_before(node, &returns);
+                pages.settle_before(node, &returns, has_backlog);
             }
         });
     }
@@ -310,11 +313,7 @@ impl LeaseKeeper for Cache {
         }
         let numbers = lent.iter_mut().flat_map(|(_, numbers)| std::mem::take(numbers)).collect();
         let id = recall.id;
-        let cache = self.node(node);
-        let expired = move |file, at: &NamedAt| {
-            cache.has_expired(since_boot(), file, std::slice::from_ref(at));
-        };
-        self.pages.forget(numbers, named, expired, move || {
+        self.pages.forget(numbers, named, self.node(node).on_expiry(), move || {
             let Some(returns) = returns else { return };
             returns.give_back(id, lent.iter().map(|(ino, _)| (*ino, Leases::ATTRIBUTES)).collect());
         });

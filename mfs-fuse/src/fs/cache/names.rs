@@ -11,13 +11,16 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use mfs::clock;
 use mfs::lease::{Holder, Stamp};
 use mfs::types::{FileKind, FileName, InodeNo, Leases};
 use mfs::wire::features;
 use smallvec::SmallVec;
+use tokio::sync::oneshot;
 
 use super::directory::Name;
 use super::memory::Memory;
@@ -221,7 +224,26 @@ impl NodeCache {
         self.inner.lock().names.of(clock::now(), file).cloned().collect()
     }
 
-    /// Those of them that are this name at other places of its directory (bind mounts).
+    /// Has the kernel look up anew all names that it may believe, since no recall will come for them. Else it would refuse calls by
+    /// the kind of what a name has led to. What is returned waits for that, but not for busy directories.
+    pub(super) fn expire_all(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
+        let named = {
+            let (names, now) = (&self.inner.lock().names, clock::now());
+            let of = |&file| names.of(now, file).map(move |at| (file, at.clone()));
+            names.files.keys().flat_map(of).collect()
+        };
+        let (busy, done) = oneshot::channel::<()>();
+        self.kernel.forget(Vec::new(), named, self.on_expiry(), move || drop(busy));
+        done.map(drop)
+    }
+
+    /// [`Self::has_expired`], for another thread.
+    pub(super) fn on_expiry(self: &Arc<Self>) -> impl Fn(InodeNo, &NamedAt) + use<> {
+        let cache = Arc::clone(self);
+        move |file, at| cache.has_expired(clock::since_boot(), file, std::slice::from_ref(at))
+    }
+
+    /// The names of a file that are this name at other places of its directory (bind mounts).
     pub(in crate::fs) fn believed_elsewhere(&self, file: InodeNo, at: &NamedAt) -> Vec<NamedAt> {
         let is_twin = |other: &&NamedAt| {
             other.parent != at.parent && other.home == at.home && other.name == at.name

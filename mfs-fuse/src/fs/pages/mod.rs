@@ -21,6 +21,7 @@ mod lengths;
 mod locked;
 mod telling;
 mod unused;
+mod writing;
 
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, OnceLock};
@@ -118,14 +119,6 @@ pub struct Kept {
     key: Key,
 }
 
-/// A write of this mount that passes the pages by, until this is dropped.
-#[derive(Debug)]
-#[must_use = "what is read meanwhile may be old"]
-pub struct Writing {
-    pages: Arc<Pages>,
-    key: Key,
-}
-
 /// A READ that fills pages. Dropped without an end, it brought nothing under a lease.
 #[derive(Debug)]
 pub struct Filling {
@@ -141,14 +134,6 @@ pub struct Filling {
 impl Drop for Kept {
     fn drop(&mut self) {
         self.pages.change(self.key, FilePages::close);
-    }
-}
-
-// === impl Writing ===
-
-impl Drop for Writing {
-    fn drop(&mut self) {
-        self.pages.change(self.key, FilePages::end_write);
     }
 }
 
@@ -312,21 +297,6 @@ impl Pages {
         self.files.lock().get_mut(&key).is_some_and(|file| file.is_worth_asking(since_boot()))
     }
 
-    /// Begins a write of so many bytes through an open that passes the pages by.
-    ///
-    /// The kernel has dropped their pages before it asked, but one may have been read again since. What is stored into that
-    /// would be written back with all of the page, over this write. So they are dropped once more.
-    pub async fn begin_write(self: &Arc<Self>, key: Key, offset: u64, length: usize) -> Writing {
-        let numbers = self.files.lock().entry(key).or_default().begin_write();
-        let writing = Writing { pages: Arc::clone(self), key };
-        if !numbers.is_empty() && length > 0 {
-            let (pages, range) = (Arc::clone(self), offset..offset.saturating_add(length as u64));
-            let drop_all = move || numbers.iter().for_each(|ino| pages.drop_pages(*ino, &range));
-            let _ = tokio::task::spawn_blocking(drop_all).await; // the mount ends
-        }
-        writing
-    }
-
     /// Whether programs may be storing into pages of a file that are written back whole.
     pub fn may_be_stored_into(&self, key: Key) -> bool {
         self.files.lock().get(&key).is_some_and(FilePages::may_be_stored_into)
@@ -389,13 +359,18 @@ impl Pages {
     }
 
     /// Says over `returns` when all that was stored into pages of a node's files under lost leases has been
-    /// written back, or the node waits for that no more.
-    pub fn settle_before(self: &Arc<Self>, node: NodeId, returns: &Returns) {
+    /// written back, also what `has_backlog` of the time when it was away, or the node waits for that no more.
+    pub fn settle_before(
+        self: &Arc<Self>,
+        node: NodeId,
+        returns: &Returns,
+        has_backlog: impl Fn() -> bool + Send + 'static,
+    ) {
         let (pages, returns) = (Arc::clone(self), returns.clone());
         self.unsettled.lock().insert(node);
         let settled = async move {
             let until = since_boot() + LONGEST_SETTLING;
-            while pages.is_working(node) && since_boot() < until {
+            while (pages.is_working(node) || has_backlog()) && since_boot() < until {
                 tokio::time::sleep(LEAST_WAIT).await;
             }
             returns.settled();

@@ -9,11 +9,12 @@
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`conflicts`).
 //!
-//! Lock order: `WriteBehind::files` before the locks of `NodeCache` and `HandleMap`. A file's turn is held while messages are
+//! Lock order: `WriteBehind::files` before the locks of `NodeCache`, `Pages` and `HandleMap`. A file's turn is held while messages are
 //! under way.
 
 mod closing;
 mod given_up;
+mod keeping;
 mod locks;
 mod parts;
 mod reading;
@@ -23,7 +24,7 @@ mod sending;
 mod set;
 mod window;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -41,19 +42,15 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 pub use self::closing::Used;
 use self::given_up::GivenUp;
 use self::locks::Locks;
-use self::parts::{PART, Parts};
+use self::parts::Parts;
 use self::seen::Seen;
 pub(super) use self::set::{foreseen, may_wait};
 pub(super) use self::window::Window;
 use super::MountedFs;
 use super::cache::{Changing, NodeCache};
-use super::handle_map::{Fh, Handle};
-use super::home_open::HomeOpen;
+use super::handle_map::Handle;
 use super::pages::Key;
 use super::process::Asker;
-
-/// Most bytes of all files. One home gets no more of it than it leaves to the others (`has_room`).
-const MOST_OF_ALL: usize = 64 << 20;
 
 /// How long something is kept at most, by the time that it is looked.
 pub(super) const LATEST: Duration = Duration::from_millis(250);
@@ -256,44 +253,6 @@ impl WriteBehind {
         }
     }
 
-    /// Keeps a write; `false` if there is no lease, or no room.
-    fn keep(
-        &self,
-        key: Key,
-        handle: &Arc<Handle>,
-        offset: u64,
-        data: &[u8],
-        cache: &Arc<NodeCache>,
-    ) -> bool {
-        let now = since_boot();
-        let mut files = self.files.lock();
-        let Some(file) = files.get_mut(&key).filter(|file| file.leased) else { return false };
-        let (all, of_home) = (&self.bytes, &cache.window.kept);
-        if data.len() > PART
-            || !has_room(all.load(Ordering::Relaxed), of_home.load(Ordering::Relaxed), data.len())
-            || !cache.is_valid(now)
-        {
-            return false;
-        }
-        file.look(now, key, cache, &self.seen_bytes);
-        let seen_at = file.seen.as_ref().map(Seen::age);
-        let begin = || Batch { seen_at, ..Batch::begin(now, key, handle, cache) };
-        let batch = file.batch.get_or_insert_with(begin);
-        let must_wait = || file.turn.try_lock().is_err() && cache.window.is_open(now);
-        if !HomeOpen::is_same_of(&batch.handle, handle) || !batch.parts.add(offset, data, must_wait)
-        {
-            return false;
-        }
-        batch.set.mtime = None; // it was written later
-        (batch.last, file.used) = (now, now);
-        if let Some(seen) = &mut file.seen {
-            seen.write(offset, data);
-        }
-        all.fetch_add(data.len(), Ordering::Relaxed);
-        of_home.fetch_add(data.len(), Ordering::Relaxed);
-        true
-    }
-
     /// Takes out what is to be written next; to be called in the file's turn.
     fn take(&self, key: Key) -> Option<(Batch, DataVersion)> {
         let mut files = self.files.lock();
@@ -325,6 +284,16 @@ impl WriteBehind {
                 file.seen = None; // nobody knows what has become of it
             }
             file.attr = attr.cloned();
+        }
+    }
+
+    /// What was written without being kept back has made this version.
+    pub(super) fn knows(&self, key: Key, version: DataVersion) {
+        if let Some(file) = self.files.lock().get_mut(&key)
+            && file.leased
+            && file.known.ctime <= version.ctime
+        {
+            file.known = version;
         }
     }
 
@@ -416,42 +385,6 @@ impl Batch {
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// [`Self::write`] of what may be kept back; does not wait. `None`: it takes the usual way.
-    pub fn write_later(&self, asker: Asker, fh: Fh, offset: u64, data: &[u8]) -> Option<u32> {
-        let Some(handle) = self.handles.find(fh) else {
-            return self.write_unmade(fh, offset, data);
-        };
-        let open = handle.as_open().filter(|open| open.writes_behind)?;
-        open.writer.store(asker.tid, Ordering::Relaxed);
-        // While somebody asks: it is carried for him later.
-        Self::know_job(open, asker);
-        if !open.job.is_known() {
-            return None;
-        }
-        open.check().ok()?;
-        let key = (open.node, open.home);
-        // Of what was kept back something is lost, as on a full disk: until its writer has heard of that he is answered
-        // by the home.
-        if self.conflicts.is_owing(fh, key) {
-            return None;
-        }
-        let is_plain = offset.checked_add(data.len() as u64).is_some() && self.is_plain(key);
-        let cache = self.cache.node(open.node);
-        let is_kept = is_plain && self.cache.behind.keep(key, &handle, offset, data, &cache);
-        if let Some(home) = open.home_open().filter(|_| is_kept) {
-            home.used().writes(data.len());
-            self.inodes.reaches(open.ino, offset + data.len() as u64);
-        }
-        is_kept.then_some(u32::try_from(data.len()).ok()?)
-    }
-
-    /// Whether the kernel keeps nothing of a file, and nothing of it waits for a home that was away, or was given up.
-    pub(super) fn is_plain(&self, key: Key) -> bool {
-        !self.cache.pages.is_known(key)
-            && !self.backlog.has(key)
-            && self.cache.behind.given_up.of(key).is_empty()
-    }
-
     /// A node has answered to the opening of a file with its attributes. To be called before the change is ended that
     /// the opening is.
     pub(super) fn may_write_behind(&self, node: NodeId, stamp: Stamp, answer: &Answered<Attr>) {
@@ -538,12 +471,6 @@ impl MountedFs {
     }
 }
 
-/// Whether so many bytes more may be kept for a home, of those for all. What a home that is away takes is not free again
-/// until it is back, and with `hard` that is never too late.
-const fn has_room(all: usize, of_home: usize, more: usize) -> bool {
-    of_home + more <= MOST_OF_ALL.saturating_sub(all + more)
-}
-
 /// Waits for what may be given up, unless the asker is killed.
 pub(super) async fn unless_killed<T>(
     asker: Asker,
@@ -562,24 +489,4 @@ pub(super) async fn unless_killed<T>(
 /// What a file is like after what an answer has told of it.
 pub(super) fn attr_in(changed: &[Attr], home: InodeNo) -> Option<&Attr> {
     changed.iter().find(|attr| attr.ino == home)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn homes_that_are_away_leave_room_for_others() {
-        const PIECE: usize = 64 << 10;
-        let (mut all, mut taken) = (0, Vec::new());
-        for _ in 0..5 {
-            let mut of_home = 0;
-            while has_room(all, of_home, PIECE) {
-                (all, of_home) = (all + PIECE, of_home + PIECE);
-            }
-            taken.push(of_home >> 20);
-        }
-        assert_eq!(taken, [32, 16, 8, 4, 2]);
-        assert!(!has_room(MOST_OF_ALL, 0, 1));
-    }
 }

@@ -79,6 +79,13 @@ impl MountedFs {
         // What others have made of it must not pass for what the next bytes were written over.
         let is_apart = results.iter().flatten().any(|written| written.apart.is_some());
         self.cache.behind.wrote(key, made, attr_in(&answer.changed, key.1).filter(|_| !is_apart));
+        self.cache.pages.wrote(key, None, made);
+        if answer.result.is_err() || is_apart {
+            // A mapping may show it already.
+            self.cache.pages.changed(key);
+            let pages = Arc::clone(&self.cache.pages);
+            tokio::spawn(async move { pages.empty(key).await });
+        }
         self.carried(open, nobody, bytes);
         for (pieces, result) in parts.into_iter().zip(results) {
             self.has_sent(&handle, result, pieces, known);

@@ -1,5 +1,7 @@
 //! `FilePages`: one file's pages in the kernel's cache, as a machine without I/O.
 
+mod writes;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -8,6 +10,8 @@ use mfs::client::Returns;
 use mfs::types::{DataVersion, InodeNo, Leases};
 use tokio::sync::oneshot;
 
+pub(super) use self::writes::Write;
+use self::writes::Writes;
 use super::base::{Base, PAGE, Stored, add};
 
 /// Bytes of a file.
@@ -66,14 +70,14 @@ pub(super) struct FilePages {
     losses: u64,
     /// The opens through which it is read to be kept.
     opens: usize,
-    /// Writes of this mount under way that pass the pages by.
-    writes: usize,
+    /// Writes of this mount that pass the pages by.
+    writes: Writes,
     /// Calls that have passed them by since it was opened last, while nobody used them.
     passes: u8,
     /// What was written back since all of it began to be dropped.
     laundered: u8,
-    /// The last READ that was under way during one, and may have brought what was there before it.
-    crossed: FillNo,
+    /// Nothing was read since it was given another length here, for which the kernel drops all of it.
+    is_resized: bool,
     /// READs under way, as they were numbered.
     fills: BTreeSet<FillNo>,
     /// The number of the last READ.
@@ -167,10 +171,10 @@ impl Default for FilePages {
             version: None,
             losses: 0,
             opens: 0,
-            writes: 0,
+            writes: Writes::default(),
             passes: 0,
             laundered: 0,
-            crossed: 0,
+            is_resized: false,
             fills: BTreeSet::new(),
             last_fill: 0,
             stale: Vec::new(),
@@ -201,6 +205,8 @@ impl FilePages {
             self.waiting.push(sender);
             return Start::After(receiver);
         }
+        self.writes.forget(range);
+        self.is_resized = false;
         self.last_fill += 1;
         self.fills.insert(self.last_fill);
         Start::Now(Fill { number: self.last_fill, losses: self.losses, range: range.clone() })
@@ -216,8 +222,7 @@ impl FilePages {
             self.granted_at = now;
         }
         self.unasked |= counts && leases.contains(Leases::HANDLE);
-        let is_crossed = self.writes > 0 || fill.number <= self.crossed;
-        if !counts || is_crossed || !self.is_protected() {
+        if !counts || self.writes.cross(fill.number) || !self.is_protected() {
             let (number, range) = (fill.number, fill.range.clone());
             self.stale.push(Stale { number, base: Base::new(range.start, data.clone()), range });
         }
@@ -336,6 +341,7 @@ impl FilePages {
 
     /// All of it is to be dropped, unless that is under way. Whether somebody must begin to work on it.
     fn let_go(&mut self) -> bool {
+        self.outdate();
         if self.phase == Phase::Kept {
             self.phase = Phase::ToDrop;
         }
@@ -365,15 +371,6 @@ impl FilePages {
         self.let_go()
     }
 
-    /// This mount writes it, and the kernel does not change the pages that it keeps: it has dropped them, and what
-    /// is read again before the write is done may be what was there before. Says the kernel's numbers of it, if it may be
-    /// stored into.
-    pub(super) fn begin_write(&mut self) -> Vec<InodeNo> {
-        self.writes += 1;
-        self.crossed = self.last_fill;
-        if self.may_be_stored_into() { self.numbers() } else { Vec::new() }
-    }
-
     /// Whether programs may be storing into pages that are written back whole.
     pub(super) fn may_be_stored_into(&self) -> bool {
         self.version.is_some() || self.held.contains(Leases::DATA_WRITE)
@@ -391,13 +388,13 @@ impl FilePages {
     /// Some of it is written back. Whether many changed pages are being dropped; says so once.
     pub(super) fn launder(&mut self) -> bool {
         self.laundered = self.laundered.saturating_add(1);
-        self.laundered == LAUNDERED && self.phase == Phase::Dropping
+        self.laundered == LAUNDERED && (self.phase == Phase::Dropping || self.is_resized)
     }
 
-    /// A write is done.
-    pub(super) const fn end_write(&mut self) {
-        self.writes = self.writes.saturating_sub(1);
-        self.crossed = self.last_fill;
+    /// The kernel is about to hear that it has another length (fs/fuse/dir.c, `fuse_do_setattr`).
+    pub(super) fn resize(&mut self) {
+        (self.is_resized, self.laundered) = (true, 0);
+        self.outdate();
     }
 
     /// It is read to be kept, through one more open of the kernel's file `ino`.
@@ -432,6 +429,7 @@ impl FilePages {
     /// One of those opens is closed.
     pub(super) fn close(&mut self) {
         self.opens = self.opens.saturating_sub(1);
+        self.outdate();
     }
 
     /// The kernel has forgotten one of its numbers, and the pages that it had under it.
@@ -451,6 +449,7 @@ impl FilePages {
 
     /// The leases are gone, and nothing need be returned. Whether somebody must begin to work on it.
     pub(super) fn lost(&mut self) -> bool {
+        self.outdate();
         self.losses += 1;
         self.held = Leases::empty();
         self.unasked = false;
@@ -549,7 +548,7 @@ impl FilePages {
 
     /// Whether nothing is known of it that matters.
     pub(super) fn is_idle(&self) -> bool {
-        self.writes == 0 && self.is_without_pages()
+        self.writes.are_done() && self.is_without_pages()
     }
 
     /// Whether the kernel keeps nothing of it, nor is about to.

@@ -38,7 +38,7 @@ fn what_comes_without_a_lease_is_dropped() {
 fn what_is_read_while_it_is_written_here_is_dropped() {
     let mut file = held();
     let before = begun(&mut file, FIRST);
-    file.begin_write();
+    file.begin_write(&FIRST);
     assert!(file.end(LATE, &before, Leases::DATA_READ, &NONE));
     assert!(matches!(file.next(LATE), Step::Drop(_, ranges) if ranges == [FIRST]));
     assert!(matches!(file.next(LATE), Step::Return(_)));
@@ -325,4 +325,41 @@ fn pages_that_are_passed_by_go_unless_they_may_be_mapped() {
     file.close();
     assert!(!file.pass());
     assert_eq!(goes(&mut file), 1);
+}
+
+/// Whether a page that is written is given back from memory, if this happens `meanwhile` and `afterwards`.
+fn is_refilled(meanwhile: fn(&mut FilePages), afterwards: fn(&mut FilePages)) -> bool {
+    let mut file = FilePages::default();
+    file.open(InodeNo::FIRST);
+    let began = begun(&mut file, FIRST);
+    file.end(LATE, &began, Leases::DATA, &NONE);
+    let (write, _) = file.begin_write(&(0..5000));
+    meanwhile(&mut file);
+    file.has_written(&write, &[7; 5000]);
+    file.end_write();
+    afterwards(&mut file);
+    assert_eq!(file.refill(InodeNo::FIRST, &(0..8192)), None, "the second was written in part");
+    file.refill(InodeNo::FIRST, &FIRST).inspect(|page| assert_eq!(page[..], [7; PAGE])).is_some()
+}
+
+#[test]
+fn what_was_written_is_given_back_once_unless_anything_came_between() {
+    assert!(is_refilled(|_| {}, |_| {}));
+    assert!(!is_refilled(|_| {}, |file| drop(file.refill(InodeNo::FIRST, &FIRST))));
+    let events: [fn(&mut FilePages); 5] = [
+        |file| _ = begun(file, FIRST),
+        |file| _ = file.lost(),
+        FilePages::resize,
+        |file| {
+            file.begin_write(&(9..10));
+            file.end_write();
+        },
+        |file| {
+            drop(file.empty());
+            while !matches!(file.next(LATE), Step::Return(_)) {}
+        },
+    ];
+    for (number, event) in events.into_iter().enumerate() {
+        assert!(!is_refilled(event, |_| {}) && !is_refilled(|_| {}, event), "{number}");
+    }
 }
