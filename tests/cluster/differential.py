@@ -1,15 +1,18 @@
-"""SEED STEPS MODEL WAY...: random calls in an empty directory, to which all ways lead, must end as they do in the local directory MODEL."""
+"""THEME SEED STEPS MODEL WAY...: random calls in an empty directory, to which all ways lead, must end as they do in the local directory MODEL."""
 import ctypes
 import errno
+import mmap
 import os
 import random
 import stat
 import sys
 
-seed, steps, model, *ways = sys.argv[1:]
+theme, seed, steps, model, *ways = sys.argv[1:]
 dice = random.Random(int(seed))
 libc = ctypes.CDLL(None, use_errno=True)
 AT_FDCWD, RENAME_EXCHANGE = -100, 2
+KEEP_SIZE, PUNCH_HOLE = 1, 2
+NOISE = random.Random(0).randbytes(1 << 20)
 
 
 def told(seen):
@@ -27,9 +30,13 @@ def get(path):
         return hash(file.read())
 
 
-def exchange(one, other):
-    if libc.renameat2(AT_FDCWD, one.encode(), AT_FDCWD, other.encode(), RENAME_EXCHANGE):
+def check(status):
+    if status:
         raise OSError(ctypes.get_errno(), "")
+
+
+def exchange(one, other):
+    check(libc.renameat2(AT_FDCWD, one.encode(), AT_FDCWD, other.encode(), RENAME_EXCHANGE))
 
 
 def hold(path, number, slot):
@@ -37,6 +44,41 @@ def hold(path, number, slot):
     new = os.open(path, [os.O_RDONLY, os.O_RDWR, os.O_RDWR | os.O_CREAT][number % 3], 0o644)
     os.close(slot[0])
     slot[0] = new
+
+
+def piece(number):
+    """Bytes and their offset; every other time whole pages."""
+    own, unit = random.Random(number), [1, mmap.PAGESIZE][number % 2]
+    length, offset = (own.randrange(own.choice([10_000, 300_000])) // unit * unit for _ in range(2))
+    return NOISE[number:number + length + unit], offset
+
+
+def allocate(number, slot):
+    data, offset = piece(number)
+    check(libc.fallocate(slot[0], [0, KEEP_SIZE, KEEP_SIZE | PUNCH_HOLE][number % 3], ctypes.c_long(offset), ctypes.c_long(len(data))))
+
+
+def map_anew(slot):
+    """The mapping outlives the descriptor of its slot."""
+    if os.fstat(slot[0]).st_size:
+        slot[1:] = [mmap.mmap(slot[0], 0)]
+
+
+def load(slot):
+    return [hash(mapping[:mapping.size()]) for mapping in slot[1:]]
+
+
+def store(number, slot):
+    data, offset = piece(number)
+    for mapping in slot[1:]:
+        data = data[:max(0, min(len(mapping), mapping.size()) - offset)]
+        mapping[offset:offset + len(data)] = data
+
+
+def become(user):
+    os.seteuid(0)
+    os.setegid(user)
+    os.seteuid(user)
 
 
 # Each takes two paths, a number and a slot with a descriptor.
@@ -63,6 +105,33 @@ LOOKS = {
     "fstat": lambda p, q, n, s: told(os.fstat(s[0])),
     "fstatat": lambda p, q, n, s: told(os.lstat(q[-1], dir_fd=s[0])),
 }
+# Of each theme: which of the calls above it makes, further changes and looks, and how deep paths are.
+THEMES = {
+    "names": ([*CHANGES, *LOOKS], {}, {}, [1, 1, 2, 2, 3]),
+    "data": (["put", "rename", "open", "lstat", "get", "list", "fstat"], {
+        **{f"write {weight}": lambda p, q, n, s: os.pwrite(s[0], *piece(n)) for weight in range(5)},
+        "resize": lambda p, q, n, s: os.ftruncate(s[0], piece(n)[1]),
+        "truncate": lambda p, q, n, s: os.truncate(p, piece(n)[1]),
+        "fallocate": lambda p, q, n, s: allocate(n, s),
+        "fsync": lambda p, q, n, s: os.fsync(s[0]),
+        "map": lambda p, q, n, s: map_anew(s),
+        "store": lambda p, q, n, s: store(n, s),
+    }, {
+        **{f"load {weight}": lambda p, q, n, s: load(s) for weight in range(4)},
+        "read": lambda p, q, n, s: hash(os.pread(s[0], len(NOISE), 0)),
+    }, [1]),
+    "users": (["put", "mkdir", "unlink", "rmdir", "rename", "link", "lstat", "get", "list"], {
+        "become": lambda p, q, n, s: become([0, 1001, 1002][n % 3]),
+        "chmod": lambda p, q, n, s: os.chmod(p, [0o777, 0o755, 0o666, 0o700, 0o770, 0o1777][n % 6]),
+        "chown": lambda p, q, n, s: os.chown(p, 1001 + n % 2, 1001 + n // 2 % 2),
+        "setxattr": lambda p, q, n, s: os.setxattr(p, f"user.{q[-1]}", str(n).encode(), n % 3),
+        "removexattr": lambda p, q, n, s: os.removexattr(p, f"user.{q[-1]}"),
+    }, {
+        "getxattr": lambda p, q, n, s: os.getxattr(p, f"user.{q[-1]}"),
+        "listxattr": lambda p, q, n, s: sorted(os.listxattr(p)),
+        "access": lambda p, q, n, s: os.access(p, n % 8, effective_ids=True),
+    }, [1, 1, 2]),
+}
 
 
 def outcome(call, top, paths, number, slot):
@@ -72,14 +141,16 @@ def outcome(call, top, paths, number, slot):
         return errno.errorcode[error.errno]
 
 
+common, *further, depths = THEMES[theme]
+calls = [{name: call for name, call in table.items() if name in common} | more for table, more in zip([CHANGES, LOOKS], further)]
 way, changes = ways[0], []
 slots = [[[os.open(os.devnull, os.O_RDONLY)] for _ in range(2)] for _ in range(3)]
 for step in range(int(steps)):
     if dice.random() < 0.15:
         way = dice.choice(ways)
-    name, call = dice.choice(list(dice.choice([CHANGES, LOOKS]).items()))
+    name, call = dice.choice(list(dice.choice(calls).items()))
     # Few names, so that most calls meet what others have left.
-    paths = ["/".join(dice.choices("xyz", k=dice.choice([1, 1, 2, 2, 3]))) for _ in range(2)]
+    paths = ["/".join(dice.choices("xyz", k=dice.choice(depths))) for _ in range(2)]
     number, slot = dice.randrange(20_000), dice.randrange(len(slots))
     # A move into itself or onto its ancestor fails, but not always with the same error (docs/SEMANTICS.md).
     one, other = sorted(os.path.realpath(f"{model}/{path[:-1]}") + "/" + path[-1] for path in paths)
@@ -89,5 +160,5 @@ for step in range(int(steps)):
     said = f"{step}: {name} {paths} {number}, slot {slot}, in {way}"
     if got != expected:
         sys.exit("\n".join([*changes[-20:], f"{said}: {got} instead of {expected}, with seed {seed}"]))
-    if name in CHANGES and not isinstance(got, str):
+    if name in calls[0] and not isinstance(got, str):
         changes.append(said)

@@ -7,13 +7,23 @@ use mfs_tests::Setup;
 const PREPARE: &str = "mkdir -p /one /two /data/a /data/b && mount --bind /data/a /data/b && \
                        mount -t mfs -o dfsa=0 mfs /one && mount -t mfs -o dfsa=0 mfs /two";
 
-/// Mounts and places, each two with a seed. 7 has met ESTALE in an exchange of directories, and 39 an old name after one.
-const RUNS: [(u32, [(&str, &str); 2]); 5] = [
-    (39, [("one", "a"), ("two", "a")]),
-    (7, [("one", "a"), ("two", "a")]),
-    (0, [("mfs", "a"), ("mfs", "b")]),
-    (9, [("one", "a"), ("one", "b")]),
-    (2, [("mfs", "a"), ("one", "a")]),
+/// A theme, a seed, the steps, and two mounts, each with a place.
+type Run = (&'static str, u32, u32, [(&'static str, &'static str); 2]);
+
+/// 7, 218 and 224 have met ESTALE in an exchange of directories, and 39 an old name after one.
+const RUNS: [Run; 12] = [
+    ("names", 39, 1_500, [("one", "a"), ("two", "a")]),
+    ("names", 7, 1_500, [("one", "a"), ("two", "a")]),
+    ("names", 0, 1_500, [("mfs", "a"), ("mfs", "b")]),
+    ("names", 9, 1_500, [("one", "a"), ("one", "b")]),
+    ("names", 2, 1_500, [("mfs", "a"), ("one", "a")]),
+    ("names", 218, 3_000, [("mfs", "a"), ("one", "a")]),
+    ("names", 224, 1_700, [("mfs", "a"), ("mfs", "b")]),
+    ("data", 1, 1_500, [("one", "a"), ("one", "a")]),
+    ("data", 3, 1_500, [("one", "a"), ("one", "a")]),
+    ("data", 4, 1_500, [("one", "a"), ("two", "a")]),
+    ("users", 5, 1_500, [("one", "a"), ("two", "a")]),
+    ("users", 6, 1_500, [("mfs", "a"), ("one", "a")]),
 ];
 
 /// A thread that gets no processor leaves an old name for a moment (docs/SEMANTICS.md). What is looked for here shows each time.
@@ -23,23 +33,25 @@ fn compare(setup: Setup) {
     let cluster = setup.up();
     let n1 = cluster.node(1);
     n1.run(PREPARE);
-    for (seed, ways) in RUNS {
+    for (theme, seed, steps, ways) in RUNS {
         let is_same = |attempt| {
             let top = format!("{seed}.{attempt}");
-            let model = n1.run(&format!("mkdir /mfs/n1/data/a/{top} && mktemp -d -p /dev/shm"));
+            let model = format!("/data/model.{top}");
+            n1.run(&format!("mkdir -m 777 /mfs/n1/data/a/{top} {model}"));
             let mut python = n1.command("python3");
             python.args([
                 "-Ic",
                 include_str!("differential.py"),
+                theme,
                 &seed.to_string(),
-                "1500",
+                &steps.to_string(),
                 &model,
             ]);
             python.args(ways.map(|(mount, place)| format!("/{mount}/n1/data/{place}/{top}")));
             // It says itself what differs, so that is seen also if the next attempt passes.
             python.status().expect("mfs lab exec starts").success()
         };
-        assert!((0..ATTEMPTS).any(is_same), "seed {seed}, through {ways:?}");
+        assert!((0..ATTEMPTS).any(is_same), "{theme}, seed {seed}, through {ways:?}");
     }
 }
 

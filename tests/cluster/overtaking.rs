@@ -1,0 +1,91 @@
+//! What a mount has kept when the mfsd of its home is killed: nothing that is done after the restart gets ahead of it.
+
+use std::time::Duration;
+
+use mfs_tests::{Setup, eventually};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// As of tmpfile(3).
+#[test]
+fn a_file_that_never_had_a_name_while_it_was_stored_into_is_no_conflict() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    // With O_SYNC it is not leased before it is mapped.
+    let program = "import mmap, os
+f = os.open('/mfs/n2/data/f', os.O_RDWR | os.O_CREAT | os.O_SYNC); os.unlink('/mfs/n2/data/f'); os.ftruncate(f, 4)
+m = mmap.mmap(f, 0); m[:] = b'mine'
+print('begun', flush=True); input()
+os.fsync(f); print(os.pread(f, 4, 0))";
+    let restart = || {
+        n2.kill_daemon();
+        n2.start();
+    };
+    assert_eq!(n1.run_paused(program, &[], restart), "b'mine'");
+    assert_eq!(n2.run("ls /data"), "");
+}
+
+#[test]
+fn a_write_of_another_node_waits_for_what_was_stored() {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    n3.run("printf ........ >/data/f");
+    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=drop=hold mount /mfs");
+    let writer = "import os; f = os.open('/mfs/n3/data/f', os.O_WRONLY | os.O_SYNC)
+print('begun', flush=True); input(); os.write(f, b'them')";
+    let storer = "import mmap, os; f = os.open('/mfs/n3/data/f', os.O_RDWR)
+m = mmap.mmap(f, 0); m[4:] = b'mine'
+print('begun', flush=True); input(); os.fsync(f)";
+    let has_written =
+        || n2.mount_figures()["mfs_client_requests_sent_total"]["Write"].as_u64() > Some(0);
+    std::thread::scope(|scope| {
+        let (restarted, has_restarted) = std::sync::mpsc::channel::<()>();
+        let meanwhile = || {
+            n3.kill_daemon();
+            n3.start();
+            drop(restarted);
+            eventually("the write is on its way", LONG, has_written);
+            // Time for it to be done, if it does not wait.
+            n1.run("sleep 1; echo >/run/mfs/go-on");
+        };
+        n2.run_paused(writer, &[], || {
+            scope.spawn(|| n1.run_paused(storer, &[], meanwhile));
+            let _ = has_restarted.recv(); // it is dropped
+        });
+    });
+    assert_eq!(n3.run("cat /data/*"), "themmine");
+}
+
+#[test]
+fn a_name_of_before_may_become_a_directory() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("touch /data/name /data/other");
+    n1.run("stat /mfs/n2/data/name");
+    n2.kill_daemon();
+    n2.run("rm /data/name && mkdir -p /data/name/below && echo new >/data/other");
+    n2.start();
+    // Data is read when the mount has settled.
+    n1.run("cat /mfs/n2/data/other && stat /mfs/n2/data/name/below");
+}
+
+#[test]
+fn a_reader_waits_for_what_could_not_be_written_while_the_home_was_away() {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    // So much that it takes longer than the question of who reads its end.
+    n3.run("truncate -s 48M /data/f");
+    n2.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    let storer = "import mmap, os; m = mmap.mmap(os.open('/mfs/n3/data/f', os.O_RDWR), 0); m[:] = b'x' * len(m)
+print('begun', flush=True); input()";
+    n1.run_paused(storer, &[], || {
+        n3.kill_daemon();
+        eventually("it is put off", LONG, || {
+            n1.run("cat /run/mfs/mfs-fuse.log").contains("are kept here")
+        });
+        std::thread::scope(|scope| {
+            scope.spawn(|| n3.start());
+            assert_eq!(n2.run("tail -c 4 /mfs/n3/data/f"), "xxxx");
+        });
+    });
+}
