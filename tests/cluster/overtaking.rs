@@ -74,18 +74,16 @@ fn a_reader_waits_for_what_could_not_be_written_while_the_home_was_away() {
     let cluster = Setup::nodes(3).up();
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     // So much that it takes longer than the question of who reads its end.
-    n3.run("truncate -s 48M /data/f");
+    n3.run("truncate -s 16M /data/f");
     n2.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
-    let storer = "import mmap, os; m = mmap.mmap(os.open('/mfs/n3/data/f', os.O_RDWR), 0); m[:] = b'x' * len(m)
-print('begun', flush=True); input()";
-    n1.run_paused(storer, &[], || {
-        n3.kill_daemon();
-        eventually("it is put off", LONG, || {
-            n1.run("cat /run/mfs/mfs-fuse.log").contains("are kept here")
-        });
-        std::thread::scope(|scope| {
-            scope.spawn(|| n3.start());
-            assert_eq!(n2.run("tail -c 4 /mfs/n3/data/f"), "xxxx");
-        });
+    // The pages stay for stores after the kill: the kernel may write back at any moment what is stored before.
+    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=drop=hold mount /mfs");
+    let storer = "import mmap, os; m = mmap.mmap(os.open('/mfs/n3/data/f', os.O_RDWR), 0); m[:]
+print('begun', flush=True); input(); m[:] = b'x' * len(m)";
+    n1.run_paused(storer, &[], || n3.kill_daemon());
+    n1.run("echo >/run/mfs/go-on && grep 'are kept here' /run/mfs/mfs-fuse.log");
+    std::thread::scope(|scope| {
+        scope.spawn(|| n3.start());
+        assert_eq!(n2.run("tail -c 4 /mfs/n3/data/f"), "xxxx");
     });
 }
