@@ -24,7 +24,7 @@ use crate::net::{Connector, Fate, Pulse};
 use crate::telemetry::metrics;
 use crate::types::op::{Operation, Outcome};
 use crate::types::{Errno, NodeId, RequestId};
-use crate::wire::{ClientMessage, ReturnLease, Welcome, features};
+use crate::wire::{ClientMessage, Failure, ReturnLease, Welcome, features};
 
 /// A connection without anything to do is cut after this.
 const IDLE: Duration = Duration::from_secs(60);
@@ -227,6 +227,10 @@ impl Driver {
                 }
             }
             Told::Reply(reply) => {
+                let is_refusal = matches!(reply.result, Err(Failure::Protocol(_)));
+                if !is_refusal && self.callers.contains_key(&reply.id) {
+                    self.reach.note_served();
+                }
                 if let Some(teller) = self.late.remove(&reply.id) {
                     teller.tell();
                 }

@@ -180,6 +180,12 @@ impl Reach {
         self.state = State::Connected(now);
     }
 
+    /// A caller was answered: however soon the connection ends, it was worth making. A greeting does not show that, nor do opens that
+    /// are taken again: the request that follows them may break it each time.
+    pub(super) const fn note_served(&mut self) {
+        self.backoff.reset();
+    }
+
     /// The control connection ended, or could not be made.
     pub(super) fn note_loss(&mut self, now: Instant, loss: &Loss) {
         let settled = matches!(self.state, State::Connected(since) if since + SETTLED <= now);

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::client::testing::network::{Door, Network, member};
+use crate::client::testing::network::{Door, Fault, Network, member};
 use crate::client::testing::server::file;
 use crate::client::{Patience, Peers, PeersConfig};
 use crate::membership::{MemberState, View};
@@ -344,4 +344,29 @@ async fn connections_end_when_idle_and_stay_while_something_is_open() {
     world.network.node(1).cut();
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(dialled(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_that_serve_for_a_moment_are_made_again_soon() {
+    for fault in [Fault::CutBefore, Fault::RestartBefore] {
+        let (world, patience) = (World::new(1), Patience::soft(Duration::from_millis(200)));
+        for round in 0..20 {
+            world.network.node(1).plan(0, fault);
+            assert_eq!(world.ask(1, &patience).await, Ok(()), "{fault:?}, round {round}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn those_that_serve_no_caller_are_made_ever_more_seldom() {
+    // After a restart the first request takes the open again.
+    for (fault, every) in [(Fault::CutBefore, 1), (Fault::RestartBefore, 2)] {
+        let world = World::new(1);
+        let node = world.network.node(1);
+        world.open(1).await;
+        (0..2_000).step_by(every).for_each(|nth| node.plan(nth, fault));
+        assert_eq!(world.ask(1, &SOFT).await, Err(Errno::TimedOut));
+        let dialled = *node.dialled.lock();
+        assert!(dialled <= 30, "{fault:?}: {dialled}");
+    }
 }
