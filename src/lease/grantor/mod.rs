@@ -57,8 +57,8 @@ pub type RecallId = u64;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Event {
     /// The client of a session has greeted over a control stream, and so forgotten everything: what it held
-    /// is free, and what it was asked for need not be returned. But it may have files open unasked, and have kept
-    /// something back: those leases stay, and are asked for anew; the former only where they were asked for before.
+    /// is free, and what it was asked for need not be returned. But it may have files open unasked, pages, and have kept
+    /// something back: those leases stay, and are asked for anew; the first only where they were asked for before.
     Attached(SessionId),
     /// Something was received from a session that may be answered.
     Heard(SessionId),

@@ -9,8 +9,9 @@ use smallvec::SmallVec;
 use super::{Action, Grantor, RecallId, Touch};
 use crate::types::{InodeNo, Leases, SessionId};
 
-/// What a client that greets again has not done with by forgetting it: it has yet to tell its opens, and to send what it has kept back.
-const LASTING: Leases = Leases::HANDLE.union(Leases::WRITE_BEHIND);
+/// What a client that greets again has not done with by forgetting it: it has yet to tell its opens, to send what it has kept back,
+/// and to have its kernel write back and drop pages.
+const LASTING: Leases = Leases::HANDLE.union(Leases::WRITE_BEHIND).union(Leases::DATA);
 
 /// So many leases are returned in far less than the patience with a session.
 pub(super) const MANY: usize = 10_000;

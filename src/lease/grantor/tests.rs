@@ -138,7 +138,7 @@ fn a_greeting_frees_what_its_client_forgot() {
 
 #[test]
 fn a_greeting_does_not_free_what_its_client_has_yet_to_tell_of() {
-    for lease in [Leases::HANDLE, Leases::WRITE_BEHIND] {
+    for lease in [Leases::HANDLE, Leases::WRITE_BEHIND, Leases::DATA_READ, Leases::DATA_WRITE] {
         let (mut grantor, touch) = (grantor(None), (ino(1), lease));
         assert!(grant(&mut grantor, 0, 1, touch) && grant(&mut grantor, 0, 1, (ino(1), A)));
         grantor.step(at(1), change(7, 2, &[(ino(1), lease | A)]));

@@ -148,6 +148,23 @@ impl Cache {
         }
     }
 
+    /// [`Pages::recall`], after what was written back while the home was out of reach has got there.
+    fn give_back_pages(&self, key: Key, recall: u64, leases: Leases, returns: &Returns) -> bool {
+        let Some(fs) = self.finder.get().and_then(Weak::upgrade).filter(|fs| fs.backlog.has(key))
+        else {
+            return self.pages.recall(key, recall, leases, returns);
+        };
+        let returns = returns.clone();
+        tokio::spawn(async move {
+            // What is written back meanwhile queues behind that.
+            fs.backlog.settle(key).await;
+            if fs.cache.pages.recall(key, recall, leases, &returns) {
+                returns.give_back(recall, vec![(key.1, leases)]);
+            }
+        });
+        false
+    }
+
     /// The files of this node are used directly.
     pub fn use_directly(&self, node: Option<NodeId>) {
         *self.direct.write() = node;
@@ -287,7 +304,7 @@ impl LeaseKeeper for Cache {
                 let pages_at_once = if pages.contains(Leases::LENGTH) {
                     self.pages.grew(key, (recall.id, pages), returns, self.growing.length())
                 } else {
-                    pages.is_empty() || self.pages.recall(key, recall.id, pages, returns)
+                    pages.is_empty() || self.give_back_pages(key, recall.id, pages, returns)
                 };
                 let opens = *leases & Leases::HANDLE;
                 let opens_at_once =
