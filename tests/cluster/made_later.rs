@@ -50,10 +50,6 @@ for n in range({files}):
     node.try_run(&format!("python3 -c \"{look}\"")).status.success()
 }
 
-fn sent(node: Node<'_>, operation: &str) -> u64 {
-    node.mount_figures()["mfs_client_requests_sent_total"][operation].as_u64().unwrap_or(0)
-}
-
 /// Its bytes, its attributes and its closing go with its creation; and the program does not wait even for that.
 #[test]
 fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for() {
@@ -73,9 +69,8 @@ fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for(
     assert!(has_all(n2, "/mfs/n2/data/d", 40) && has_all(n2, "/data/d", 40));
     assert!(figure("mfs_server_changes_batched_total") >= 7, "{}", n2.daemon_figures());
     // Python looks for modules where it stands, by an opening and a closing.
-    let counts =
-        ["Create", "Write", "SetAttributes", "Flush", "Release"].map(|name| sent(n1, name));
-    assert_eq!(counts, [40, 0, 0, 0, sent(n1, "Open")], "{}", n1.mount_figures());
+    let counts = ["Create", "Write", "SetAttributes", "Flush", "Release"].map(|name| n1.sent(name));
+    assert_eq!(counts, [40, 0, 0, 0, n1.sent("Open")], "{}", n1.mount_figures());
     assert_eq!(n1.mount_figures()["mfs_client_written_bytes_total"], 10 * 2_000 + 30 * 3_000);
 }
 
@@ -224,7 +219,7 @@ fn a_program_cannot_tell_what_is_done_later() {
         let differing = wanted.lines().zip(got.lines()).enumerate().find(|(_, (a, b))| a != b);
         assert!(wanted == got, "seed {seed}: {differing:?}");
     }
-    assert!(sent(n1, "Create") > 200 && n2.daemon_figures()[UNANSWERED] == 0);
+    assert!(n1.sent("Create") > 200 && n2.daemon_figures()[UNANSWERED] == 0);
 }
 
 #[test]

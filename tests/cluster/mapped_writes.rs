@@ -14,15 +14,11 @@ fn run(cluster: &Cluster, program: &str) {
     cluster.node(1).run(&format!("python3 -I -c \"{BEGIN}{program}\""));
 }
 
-fn sent(cluster: &Cluster, kind: &str) -> u64 {
-    cluster.node(1).mount_figures()["mfs_client_requests_sent_total"][kind].as_u64().unwrap_or(0)
-}
-
 #[test]
 fn what_is_written_goes_home_together_and_is_not_fetched_again() {
     let cluster = Setup::nodes(2).up();
     run(&cluster, "for page in range(0, 400, 2): put(page, 120); assert m[page * P] == 120");
-    let sent = ["Write", "Read"].map(|kind| sent(&cluster, kind));
+    let sent = ["Write", "Read"].map(|kind| cluster.node(1).sent(kind));
     assert!(sent.iter().all(|count| *count < 100), "of 200: {sent:?}");
     assert_eq!(cluster.node(2).run("tr -dc x </data/f | wc -c"), (200 * 4096).to_string());
 }
@@ -89,7 +85,7 @@ else: assert False";
 fn what_was_stored_goes_home_together_when_it_gets_another_length() {
     let cluster = Setup::nodes(2).up();
     run(&cluster, "m[:] = b'x' * len(m); m.resize(800 * P); assert m[399 * P] == 120");
-    let writes = sent(&cluster, "Write");
+    let writes = cluster.node(1).sent("Write");
     assert!(writes < 200, "of 400 pages: {writes}");
     assert_eq!(cluster.node(2).run("tr -dc x </data/f | wc -c"), (400 * 4096).to_string());
 }

@@ -1,10 +1,19 @@
-//! What a mount has kept when the mfsd of its home is killed: nothing that is done after the restart gets ahead of it.
+//! What a mount has kept when the mfsd of its home is killed, or its connection cut: nothing that is done afterwards gets ahead of it.
 
 use std::time::Duration;
 
-use mfs_tests::{Setup, eventually};
+use mfs_tests::{Node, Setup, eventually};
 
 const LONG: Duration = Duration::from_secs(60);
+
+pub(super) fn restart(node: Node<'_>) {
+    node.kill_daemon();
+    node.start();
+}
+
+pub(super) fn cut(node: Node<'_>) {
+    node.run("ss -K -H -t state established");
+}
 
 /// As of tmpfile(3).
 #[test]
@@ -17,43 +26,61 @@ f = os.open('/mfs/n2/data/f', os.O_RDWR | os.O_CREAT | os.O_SYNC); os.unlink('/m
 m = mmap.mmap(f, 0); m[:] = b'mine'
 print('begun', flush=True); input()
 os.fsync(f); print(os.pread(f, 4, 0))";
-    let restart = || {
-        n2.kill_daemon();
-        n2.start();
-    };
-    assert_eq!(n1.run_paused(program, &[], restart), "b'mine'");
+    assert_eq!(n1.run_paused(program, &[], || restart(n2)), "b'mine'");
     assert_eq!(n2.run("ls /data"), "");
+}
+
+/// What all files hold after n2 has made a `call`, which takes a message of this `kind`, while n1 has yet to write back
+/// after a `mishap` at their home.
+fn after(mishap: fn(Node<'_>), call: &str, kind: &str) -> String {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    n3.run("printf ........ >/data/f; touch /data/g; echo >/data/.h");
+    for node in [n1, n2] {
+        node.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=drop=hold mount /mfs");
+    }
+    // With its mapping n2 does not settle either. Else it would wait as it looks up the name.
+    let other = format!(
+        "import mmap, os; os.chdir('/mfs/n3/data'); f = os.open('f', os.O_WRONLY | os.O_SYNC)
+m = mmap.mmap(os.open('.h', os.O_RDWR), 0); m[0]
+print('begun', flush=True); input(); {call}"
+    );
+    let storer = "import mmap, os; f = os.open('/mfs/n3/data/f', os.O_RDWR)
+m = mmap.mmap(f, 0); m[4:] = b'mine'
+print('begun', flush=True); input(); os.fsync(f)";
+    let has_called = || n2.sent(kind) > 0;
+    std::thread::scope(|scope| {
+        let (happened, has_happened) = std::sync::mpsc::channel::<()>();
+        let meanwhile = || {
+            mishap(n3);
+            drop(happened);
+            eventually("the call is on its way", LONG, has_called);
+            // Time for it to be done, if it does not wait.
+            n1.run("sleep 1; echo >/run/mfs/go-on");
+            n2.run("echo >/run/mfs/go-on");
+        };
+        n2.run_paused(&other, &[], || {
+            scope.spawn(|| n1.run_paused(storer, &[], meanwhile));
+            let _ = has_happened.recv(); // it is dropped
+        });
+    });
+    n3.run("cat /data/*")
 }
 
 #[test]
 fn a_write_of_another_node_waits_for_what_was_stored() {
-    let cluster = Setup::nodes(3).up();
-    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
-    n3.run("printf ........ >/data/f");
-    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=drop=hold mount /mfs");
-    let writer = "import os; f = os.open('/mfs/n3/data/f', os.O_WRONLY | os.O_SYNC)
-print('begun', flush=True); input(); os.write(f, b'them')";
-    let storer = "import mmap, os; f = os.open('/mfs/n3/data/f', os.O_RDWR)
-m = mmap.mmap(f, 0); m[4:] = b'mine'
-print('begun', flush=True); input(); os.fsync(f)";
-    let has_written =
-        || n2.mount_figures()["mfs_client_requests_sent_total"]["Write"].as_u64() > Some(0);
-    std::thread::scope(|scope| {
-        let (restarted, has_restarted) = std::sync::mpsc::channel::<()>();
-        let meanwhile = || {
-            n3.kill_daemon();
-            n3.start();
-            drop(restarted);
-            eventually("the write is on its way", LONG, has_written);
-            // Time for it to be done, if it does not wait.
-            n1.run("sleep 1; echo >/run/mfs/go-on");
-        };
-        n2.run_paused(writer, &[], || {
-            scope.spawn(|| n1.run_paused(storer, &[], meanwhile));
-            let _ = has_restarted.recv(); // it is dropped
-        });
-    });
-    assert_eq!(n3.run("cat /data/*"), "themmine");
+    assert_eq!(after(restart, "os.write(f, b'them')", "Write"), "themmine");
+}
+
+#[test]
+fn so_it_does_after_a_cut() {
+    assert_eq!(after(cut, "os.write(f, b'them')", "Write"), "themmine");
+}
+
+#[test]
+fn so_does_what_takes_the_files_name() {
+    assert_eq!(after(restart, "os.unlink('f')", "Unlink"), "");
+    assert_eq!(after(restart, "os.rename('g', 'f')", "Rename"), "");
 }
 
 #[test]

@@ -109,8 +109,7 @@ fn nor_is_the_name_of_a_remote_one_looked_up_for_each_new_file_while_its_parent_
 fn attributes_come_with_a_new_extended_one_and_with_a_refusal_to_remove() {
     let cluster = filled();
     let n2 = cluster.node(2);
-    let sent =
-        || n2.mount_figures()["mfs_client_requests_sent_total"]["GetAttr"].as_u64().unwrap_or(0);
+    let sent = || n2.sent("GetAttr");
     for step in ["os.setxattr('1', 'trusted.n', bytes(n))", "libc.rmdir(b'1')"] {
         let before = sent();
         n2.run(&format!(

@@ -127,6 +127,11 @@ impl<'a> Node<'a> {
         self.figures()["mounts"][0]["metrics"].clone()
     }
 
+    /// How many requests of an operation, such as `Write`, that mount has sent.
+    pub fn sent(&self, operation: &str) -> u64 {
+        self.mount_figures()["mfs_client_requests_sent_total"][operation].as_u64().unwrap_or(0)
+    }
+
     /// Cuts its power: all its processes are killed, its link goes down.
     pub fn kill(&self) {
         self.cluster.change(&["kill"], &self.name());

@@ -99,6 +99,8 @@ pub(super) struct Job<T: Tree> {
     change: Option<ChangeHold>,
     /// The files that it changes by their names have been announced, too.
     extended: bool,
+    /// It has waited for the last writer of one of those, after a restart.
+    has_followed: bool,
     /// Others were in its way.
     has_waited: bool,
     /// Its own session was asked for what it kept back of the file that it opens.
@@ -164,6 +166,7 @@ impl<T: Tree> Dispatch<T> {
             given_up,
             change: None,
             extended: false,
+            has_followed: false,
             has_waited: false,
             is_recalled: false,
             fill: None,
@@ -347,7 +350,7 @@ impl<T: Tree> Job<T> {
         {
             self.run_again(open);
         } else {
-            let job = self.extend()?;
+            let job = self.follow_victim()?.extend()?;
             match job.operation.clone() {
                 Operation::SetLock(lock) => job.run_lock(lock),
                 operation => return job.run_once(operation),

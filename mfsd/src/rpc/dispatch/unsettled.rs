@@ -36,6 +36,30 @@ impl<T: Tree> Job<T> {
         job.is_some_and(Self::announce_unsettled)
     }
 
+    /// Lets it wait for the last writer of a file that it removes, or finds in place of making it; on a thread that may block.
+    /// `None` if it comes again.
+    pub(super) fn follow_victim(mut self) -> Option<Self> {
+        if self.has_followed || self.dispatch.settling.is_over() {
+            return Some(self);
+        }
+        let (dispatch, client) = (Arc::clone(&self.dispatch), ledger::name_of(&self.session.owner));
+        let victims = dispatch.victims(&self.effects()).into_iter();
+        // What is only moved keeps the right to be open.
+        let writer = victims
+            .filter(|(_, leases)| leases.contains(Leases::HANDLE))
+            .filter_map(|(ino, _)| Some(ledger::name_of(&dispatch.coherence.writers.last(ino)?)))
+            .find(|writer| *writer != client);
+        let Some(writer) = writer else { return Some(self) };
+        // The writer may need the directory before it has settled.
+        drop((self.change.take(), self.intent.take()));
+        (self.has_followed, self.extended) = (true, false);
+        let again = |job: Self| {
+            let _ = job.announce_settled(); // it was not begun at once
+        };
+        again(dispatch.settling.follow(client, writer, true, self, again)?);
+        None
+    }
+
     /// Who may have stored into the file whose data it changes or reads.
     fn last_writer(&self) -> Option<Owner> {
         // By these its own client settles.
