@@ -42,12 +42,11 @@ pub(crate) fn write_way(pages: bool, flags: i32) -> WriteWay {
     if pages {
         return WriteWay { pages, ..WriteWay::default() };
     }
-    let sync = asked.intersects(OpenFlags::SYNC | OpenFlags::DSYNC);
     WriteWay {
         pages,
         appends: asked.contains(OpenFlags::APPEND),
         direct: asked.contains(OpenFlags::DIRECT),
-        sync: sync.then(|| !asked.contains(OpenFlags::SYNC)),
+        sync: asked.sync(),
     }
 }
 

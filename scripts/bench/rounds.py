@@ -505,6 +505,16 @@ def mapped(directory, _inputs):
     path.unlink()
 
 
+def twice(directory, _inputs):
+    """A file that is held open by who has made it, and written by its name."""
+    for count in (1, 1000):
+        def save(_number):
+            with tempfile.NamedTemporaryFile(dir=directory) as held, open(held.name, "wb", buffering=0) as file:
+                for _ in range(count):
+                    file.write(bytes(4096))
+        yield f"write {4 * count:,} KiB to a NamedTemporaryFile by its name", growth.each(save, range(3 + 200 // count))
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -514,7 +524,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped}
+    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

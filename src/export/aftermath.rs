@@ -105,7 +105,7 @@ impl Export {
     ) -> Result<Opened, Errno> {
         let tenant: &Arc<Tenant> = opens.tenant();
         let Create { open, access, flags, .. } = *create;
-        let flags = flags - OpenFlags::TRUNCATE - OpenFlags::EXCLUSIVE;
+        let flags = flags - OpenFlags::DONE_AT_FIRST;
         let admission = Admission { file, access, flags, uid: caller.uid, holder: tenant.holder };
         let proof = admission.prove(&self.tree.seal);
         let again = Open { file: file.clone(), open, access, flags, proof };

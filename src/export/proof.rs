@@ -28,9 +28,6 @@ pub(super) struct Admission<'a> {
     pub(super) holder: Option<NodeId>,
 }
 
-/// What a flag did when the file was opened first, and must not do again.
-const DONE_AT_FIRST: OpenFlags = OpenFlags::TRUNCATE.union(OpenFlags::EXCLUSIVE);
-
 /// What opening a file takes when its permissions do not count: FOWNER is for `NOATIME`.
 const OVERRIDES: Capabilities = Capabilities::DAC_OVERRIDE.union(Capabilities::FOWNER);
 
@@ -59,7 +56,7 @@ impl Admission<'_> {
     pub(super) fn is_proven_by(&self, proof: &OpenProof, seal: &Seal) -> bool {
         let expected = seal.certify(&self.statement());
         let equal = constant_time::verify_slices_are_equal(&expected, proof.as_bytes());
-        !self.flags.intersects(DONE_AT_FIRST) && equal.is_ok()
+        !self.flags.intersects(OpenFlags::DONE_AT_FIRST) && equal.is_ok()
     }
 
     /// All fields but the last have one length, so that no two admissions have one statement.
@@ -72,7 +69,7 @@ impl Admission<'_> {
         let mut out = vec![u8::from(self.holder.is_some()), access];
         out.extend_from_slice(&self.holder.map_or([0; 32], |node| *node.as_bytes()));
         out.extend_from_slice(&self.uid.to_le_bytes());
-        out.extend_from_slice(&(self.flags - DONE_AT_FIRST).bits().to_le_bytes());
+        out.extend_from_slice(&(self.flags - OpenFlags::DONE_AT_FIRST).bits().to_le_bytes());
         out.extend_from_slice(self.file.as_bytes());
         out
     }

@@ -165,8 +165,20 @@ impl OpenFlags {
     /// Flags that concern one request to open and its answer, and not the open.
     pub const HINTS: Self = Self::BRIEF.union(Self::WHOLE).union(Self::AHEAD).union(Self::RETURNS);
 
+    /// What these did when the file was opened first is not done when that open is taken again.
+    pub const DONE_AT_FIRST: Self = Self::TRUNCATE.union(Self::EXCLUSIVE);
+
+    /// Flags with which what is written is on the disk when that is answered.
+    pub const SYNCS: Self = Self::SYNC.union(Self::DSYNC);
+
     /// Flags with which writes go out at once: they are to be on the disk, or go to wherever the end is by then.
-    pub const AT_ONCE: Self = Self::APPEND.union(Self::SYNC).union(Self::DSYNC).union(Self::DIRECT);
+    pub const AT_ONCE: Self = Self::APPEND.union(Self::SYNCS).union(Self::DIRECT);
+
+    /// Whether each write is synced, as by fsync(2); `true`: as by fdatasync(2).
+    #[must_use]
+    pub fn sync(self) -> Option<bool> {
+        self.intersects(Self::SYNCS).then(|| !self.contains(Self::SYNC))
+    }
 }
 
 // === impl Access ===

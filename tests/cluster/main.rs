@@ -42,6 +42,7 @@ mod preloads;
 mod recalls;
 mod remembered;
 mod requests;
+mod second_opens;
 mod shortcuts;
 mod slow_disk;
 mod slow_node;

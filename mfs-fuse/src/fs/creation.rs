@@ -9,6 +9,7 @@ use mfs::clock::since_boot;
 use mfs::types::{Access, Attr, Errno, FileName, InodeNo, OpenFlags, OpenId, op};
 
 use super::backing::{Backing, Origin};
+use super::home_open::HomeOpen;
 use super::inode_map::Subject;
 use super::{Believed, MountedFs, Opened, Place, Request};
 
@@ -53,6 +54,8 @@ impl MountedFs {
         let locked = self.cache.pages.locked.hold(parent);
         let (answer, open) = make_or_find(&place.backing, &origin, call).await;
         drop(locked);
+        let answered = |opened| HomeOpen::answered(open, (access, flags), opened);
+        let open = answer.result.as_ref().map_or_else(|_| open.into(), answered);
         let answer = answer.map(|opened| opened.entry);
         self.may_write_behind(place.node, stamp, &answer.clone().map(|entry| entry.attr));
         own.end_made(since_boot(), place.home, &name, &answer);

@@ -1,9 +1,8 @@
 //! `HomeOpen`: what the home of a file has open, for one open of this mount or for several.
 //!
 //! What is written may be kept back while a file is open at its home once (`write_behind`). Threads and processes that
-//! write a file together open it each for itself. So who would be let open it just as another was uses what that one has
-//! open. Whether he may, the kernel has found out before it asks, by attributes that are leased or just came from home; but
-//! it does not know whom the home takes root for.
+//! write a file together open it each for itself. So who would be let open it as another was uses what that one has open
+//! (`write_opens`).
 //!
 //! Locks belong to an open, and go with it. Who wants one is alone with what he has open, or opens the file once more.
 //!
@@ -11,22 +10,15 @@
 
 use std::sync::{Arc, OnceLock};
 
-use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::op;
-use mfs::types::{Caller, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags, OpenId, OpenProof};
+use mfs::types::{Access, Caller, Errno, FileKind, OpenFlags, OpenId};
 
-use super::backing::Backing;
-use super::cache::Changing;
+use super::MountedFs;
 use super::handle_map::{Fh, Handle, OpenFile};
-use super::io::attr_of;
 use super::process::Asker;
 use super::told::Told;
-use super::write_behind::{Used, unless_killed};
-use super::{MountedFs, Opened, Place, Request};
-
-/// Among so many opens of a file one is looked for that can be shared.
-const CANDIDATES: usize = 64;
+use super::write_behind::Used;
 
 /// An open's part in what its file's home has open.
 #[derive(Debug)]
@@ -43,8 +35,8 @@ pub struct HomeOpen {
 #[derive(Debug)]
 struct Shared {
     number: OpenId,
-    /// How it was opened, if others may be let use it.
-    admission: Option<Admission>,
+    /// How it was opened, with the proof of that, if others may be let use it.
+    admission: Option<op::Open>,
     users: Mutex<Users>,
     used: Used,
 }
@@ -54,13 +46,6 @@ struct Users {
     count: usize,
     /// The one that there is has locked the file, or may: no others come.
     is_closed: bool,
-}
-
-/// How a file was opened to be written.
-#[derive(Debug)]
-pub(super) struct Admission {
-    call: op::Open,
-    proof: OpenProof,
 }
 
 // === impl HomeOpen ===
@@ -73,7 +58,25 @@ impl From<OpenId> for HomeOpen {
 }
 
 impl HomeOpen {
-    fn new(number: OpenId, admission: Option<Admission>) -> Self {
+    /// What a home has opened or made under a number, by its answer.
+    pub(super) fn answered(
+        number: OpenId,
+        (access, flags): (Access, OpenFlags),
+        opened: &op::Opened,
+    ) -> Self {
+        let (op::Opened { entry, proof, .. }, flags) = (opened, flags - OpenFlags::DONE_AT_FIRST);
+        let is_plain = entry.attr.kind == FileKind::Regular && access.writes() && flags.is_empty();
+        let again = || op::Open {
+            file: entry.file.clone(),
+            open: number,
+            access,
+            flags,
+            proof: proof.clone(),
+        };
+        Self::new(number, (is_plain && proof.is_some()).then(again))
+    }
+
+    fn new(number: OpenId, admission: Option<op::Open>) -> Self {
         let users = Mutex::new(Users { count: 1, is_closed: false });
         Self::of(Arc::new(Shared { number, admission, users, used: Used::default() }))
     }
@@ -124,13 +127,14 @@ impl HomeOpen {
         })
     }
 
-    /// Lets one more open use it, if that was admitted just so.
-    fn share(&self, call: &op::Open) -> Option<Self> {
-        let is_alike = |admitted: &&Admission| {
-            let op::Open { access, flags, .. } = &admitted.call;
-            (*access, *flags) == (call.access, call.flags)
-        };
-        self.shared.admission.as_ref().filter(is_alike)?;
+    /// Whether others may be let use it. Then its home has it open without any flag.
+    pub(super) fn is_plain(&self) -> bool {
+        self.shared.admission.is_some()
+    }
+
+    /// Lets one more open for writing use it, if it was admitted for that much.
+    pub(super) fn share(&self, access: Access) -> Option<Self> {
+        self.shared.admission.as_ref().filter(|first| first.access.reads() || !access.reads())?;
         let mut users = self.shared.users.lock();
         if users.is_closed || users.count == 0 {
             return None;
@@ -171,8 +175,7 @@ impl HomeOpen {
         };
         let telling = async || {
             let number = open.backing.new_open();
-            let proof = Some(admission.proof.clone());
-            let again = op::Open { open: number, proof, ..admission.call.clone() };
+            let again = op::Open { open: number, ..admission.clone() };
             open.backing.call(&open.origin(asker), again).await?;
             Ok(number)
         };
@@ -183,61 +186,6 @@ impl HomeOpen {
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// Opens a file to be written, and not shorter than it is.
-    pub(super) async fn open_to_write(
-        &self,
-        request: &Request,
-        ino: InodeNo,
-        place: Place,
-        call: op::Open,
-    ) -> Result<Opened, Errno> {
-        let (key, cache) = ((place.node, place.home), self.cache.node(place.node));
-        let asked = (call.access, call.flags);
-        // What is written without its home changes unseen, from now on.
-        let unseen = matches!(place.backing, Backing::Local(_));
-        let _turn = if unseen || !is_shared(call.flags) {
-            None
-        } else {
-            let turn = unless_killed(request.asker, self.openings.turn(key)).await?;
-            if let Some(home) = self.share_open(request, (place.node, ino), &call) {
-                let (caller, found) = (request.caller.clone(), (ino, FileKind::Regular));
-                return Ok(self.opened(caller, found, place, home, asked));
-            }
-            Some(turn)
-        };
-        let changed = if unseen { Leases::ATTRIBUTES } else { Leases::empty() };
-        let own = Changing::begin(cache.clone(), &[(place.home, Leases::HANDLE | changed)]);
-        let flags = call.flags | self.forgo_to_write(request.asker, &place, &own).await;
-        let (stamp, open) = (cache.stamp(), op::Open { flags, ..call.clone() });
-        let answer = place.backing.call_leased(&request.origin(), open).await;
-        let opened = answer.result.clone();
-        let answer = answer.map(attr_of);
-        self.may_write_behind(place.node, stamp, &answer);
-        own.end(since_boot(), &answer);
-        cache.note_attr(since_boot(), stamp, &answer);
-        let opened = opened?;
-        let found = (ino, opened.entry.attr.kind);
-        let home = Self::home_open(call, &opened);
-        Ok(self.opened(request.caller.clone(), found, place, home, asked))
-    }
-
-    /// What a file's home has open for the same user who was let open it in the same way, if he would be again.
-    fn share_open(
-        &self,
-        request: &Request,
-        (node, ino): (NodeId, InodeNo),
-        call: &op::Open,
-    ) -> Option<HomeOpen> {
-        if !self.cache.node(node).trusts(request.caller.uid) {
-            return None;
-        }
-        self.handles.latest_writers(ino, CANDIDATES).into_iter().find_map(|handle| {
-            let open = handle.as_open().filter(|open| open.check().is_ok())?;
-            let home = open.home_open()?;
-            is_same_user(open.caller(), &request.caller).then(|| home.share(call)).flatten()
-        })
-    }
-
     /// fsync(2) has failed through one open. The kernel of the home says so once to each open that it knows: who uses the
     /// same is told here.
     pub(super) fn tell_others(&self, fh: Fh, handle: &Handle, errno: Errno) {
@@ -251,18 +199,6 @@ impl MountedFs {
             self.conflicts.owe((open.node, open.home), others, errno);
         }
     }
-
-    /// What a home has opened to be written, by its answer.
-    fn home_open(call: op::Open, opened: &op::Opened) -> HomeOpen {
-        let may_share = opened.entry.attr.kind == FileKind::Regular && is_shared(call.flags);
-        let (number, proof) = (call.open, opened.proof.clone().filter(|_| may_share));
-        HomeOpen::new(number, proof.map(|proof| Admission { call, proof }))
-    }
-}
-
-/// Whether what is opened to be written with these flags others may use, too.
-const fn is_shared(flags: OpenFlags) -> bool {
-    flags.is_empty()
 }
 
 /// Whether both have the same rights.
@@ -274,41 +210,37 @@ pub(super) fn is_same_user(one: &Caller, other: &Caller) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use mfs::types::{Access, FileId};
+    use mfs::types::FileId;
 
     use super::*;
 
-    fn call(access: Access) -> op::Open {
-        let file = FileId::from_bytes(Bytes::from_static(b"file")).unwrap();
-        op::Open { file, open: OpenId::FIRST, access, flags: OpenFlags::empty(), proof: None }
-    }
-
     fn opened() -> HomeOpen {
-        let proof = OpenProof::from_bytes(Bytes::from_static(b"proof")).unwrap();
-        HomeOpen::new(OpenId::FIRST, Some(Admission { call: call(Access::Write), proof }))
+        let file = FileId::from_bytes(Bytes::from_static(b"file")).unwrap();
+        let (open, access, flags) = (OpenId::FIRST, Access::Write, OpenFlags::empty());
+        HomeOpen::new(open, Some(op::Open { file, open, access, flags, proof: None }))
     }
 
     #[test]
     fn the_last_who_uses_it_closes_it() {
         let first = opened();
-        assert!(first.share(&call(Access::ReadWrite)).is_none(), "that was not asked for");
-        let second = first.share(&call(Access::Write)).unwrap();
+        assert!(first.share(Access::ReadWrite).is_none(), "that was not asked for");
+        let second = first.share(Access::Write).unwrap();
         assert!(second.is_same(&first) && first.is_used_by_others());
         assert!(!first.end() && !first.end(), "the other goes on");
-        let third = second.share(&call(Access::Write)).unwrap();
+        let third = second.share(Access::Write).unwrap();
         assert!(!second.end() && third.end() && third.was_last() && !second.was_last());
-        assert!(third.share(&call(Access::Write)).is_none(), "it is closed");
+        assert!(third.share(Access::Write).is_none(), "it is closed");
     }
 
     #[test]
     fn who_locks_the_file_is_alone_or_is_not() {
         let (first, other) = (opened(), opened());
         assert!(first.is_alone());
-        assert!(first.share(&call(Access::Write)).is_none(), "its lock is not another's");
-        let second = other.share(&call(Access::Write)).unwrap();
+        assert!(first.share(Access::Write).is_none(), "its lock is not another's");
+        let second = other.share(Access::Write).unwrap();
         assert!(!other.is_alone());
         assert!(!second.end());
         assert!(!other.is_alone(), "its locks are where it has taken them first");
-        assert!(HomeOpen::from(OpenId::FIRST).share(&call(Access::Write)).is_none());
+        assert!(HomeOpen::from(OpenId::FIRST).share(Access::Write).is_none());
     }
 }

@@ -1,6 +1,6 @@
 //! Open files: opening, reading, closing.
 //!
-//! Not here: write(2) (`writing`).
+//! Not here: opening for writing (`write_opens`), and write(2) (`writing`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -69,50 +69,34 @@ impl MountedFs {
         let place = self.place(&origin, ino, Errno::IsDir).await?;
         let open = place.backing.new_open();
         let call = op::Open { file: place.file.clone(), open, access, flags, proof: None };
-        let kind = if flags.contains(OpenFlags::TRUNCATE) {
-            self.follow_given_up(request.asker, (place.node, place.home)).await?;
-            // They might be written back after it.
-            self.write_pages(request.asker, (place.node, place.home)).await?;
-            self.settle_closed(request.asker, (place.node, place.home)).await?;
-            let own = self.change(place.node, place.home);
-            let returns = self.forgo_to_write(request.asker, &place, &own).await;
-            let call = op::Open { flags: flags | returns, ..call };
-            let stamp = self.cache.node(place.node).stamp();
-            let answer = place.backing.call_leased(&origin, call).await.map(attr_of);
-            self.may_write_behind(place.node, stamp, &answer);
-            own.end_attr(since_boot(), &answer);
-            self.cache.pages.changed((place.node, place.home));
-            self.inodes.may_end_at(ino, 0);
-            answer.result.inspect(|_| self.conflicts.settle((place.node, place.home)))?.kind
-        } else if access.writes() {
+        if access.writes() || flags.contains(OpenFlags::TRUNCATE) {
             return self.open_to_write(request, ino, place, call).await;
-        } else {
-            let _flight = match self.open_after_other(request.asker, ino, &place, flags).await {
-                Ok(here) => return Ok(here),
-                Err(flight) => flight,
-            };
-            let cache = self.cache.node(place.node);
-            let stamp = cache.stamp();
-            let asked = flags | self.hints(request, &place, flags);
-            let answer =
-                place.backing.call_leased(&origin, op::Open { flags: asked, ..call.clone() }).await;
-            cache.note_open(since_boot(), stamp, (request.caller.uid, flags), &answer);
-            self.cache.trim();
-            let opened = answer.result?;
-            if !opened.closed {
-                opened.entry.attr.kind
-            } else if let Some(here) = self.open_closed(request.asker, ino, flags).await {
-                if asked.contains(OpenFlags::WHOLE)
-                    && let Some(Handle::Open(open)) = self.handles.find(here.fh).as_deref()
-                {
-                    self.carried(open, request.asker, opened.data.len());
-                }
-                return Ok(here);
-            } else {
-                // What allowed it was asked back meanwhile.
-                let answer = place.backing.call_leased(&origin, call).await;
-                answer.result?.entry.attr.kind
+        }
+        let _flight = match self.open_after_other(request.asker, ino, &place, flags).await {
+            Ok(here) => return Ok(here),
+            Err(flight) => flight,
+        };
+        let cache = self.cache.node(place.node);
+        let stamp = cache.stamp();
+        let asked = flags | self.hints(request, &place, flags);
+        let answer =
+            place.backing.call_leased(&origin, op::Open { flags: asked, ..call.clone() }).await;
+        cache.note_open(since_boot(), stamp, (request.caller.uid, flags), &answer);
+        self.cache.trim();
+        let opened = answer.result?;
+        let kind = if !opened.closed {
+            opened.entry.attr.kind
+        } else if let Some(here) = self.open_closed(request.asker, ino, flags).await {
+            if asked.contains(OpenFlags::WHOLE)
+                && let Some(Handle::Open(open)) = self.handles.find(here.fh).as_deref()
+            {
+                self.carried(open, request.asker, opened.data.len());
             }
+            return Ok(here);
+        } else {
+            // What allowed it was asked back meanwhile.
+            let answer = place.backing.call_leased(&origin, call).await;
+            answer.result?.entry.attr.kind
         };
         let key = (place.node, place.home);
         let opened = self.opened(request.caller.clone(), (ino, kind), place, open, (access, flags));
@@ -153,15 +137,17 @@ impl MountedFs {
     ) -> OpenFile {
         let Place { node, home, backing, .. } = place;
         let following = (carries && access.reads()).then(|| self.follow(node, home, ino));
+        let at_home = if open.is_plain() { OpenFlags::empty() } else { flags };
         let opener = Opener::AtHome(caller, open);
         let mut open = OpenFile::new((node, home, ino), backing, access, opener, following);
         open.writes_behind = matches!(open.backing, Backing::Remote(_))
             && access.writes()
-            && !flags.intersects(OpenFlags::AT_ONCE);
+            && !at_home.intersects(OpenFlags::AT_ONCE);
         let is_plain = access == Access::Read && (flags - OpenFlags::NONBLOCK).is_empty();
         open.unleased_reads =
             (is_plain && matches!(open.backing, Backing::Remote(_))).then(Default::default);
-        open.syncs = flags.intersects(OpenFlags::SYNC | OpenFlags::DSYNC);
+        open.syncs = at_home.intersects(OpenFlags::SYNCS);
+        open.asks_for_sync = (flags - at_home).sync();
         open
     }
 
@@ -381,7 +367,8 @@ impl MountedFs {
         self.settle_backlog(asker, open).await?;
         self.follow_given_up(asker, (open.node, open.home)).await?;
         let call = op::Fallocate { open: open.bring_home(asker).await?, mode, offset, length };
-        self.change_data(open, asker, call).await
+        self.change_data(open, asker, call).await?;
+        self.sync_as_opened(asker, fh, open).await
     }
 
     /// Copies at the home node. Between two ways to files EXDEV, whereupon the kernel copies by itself.
@@ -437,7 +424,10 @@ impl MountedFs {
             return Err(Errno::XDev);
         }
         // The kernel has checked both descriptors. The home has not heard yet that O_APPEND was cleared, and does with a write.
-        copied.map_err(|errno| if errno == Errno::BadF { Errno::XDev } else { errno })
+        let copied =
+            copied.map_err(|errno| if errno == Errno::BadF { Errno::XDev } else { errno })?;
+        self.sync_as_opened(asker, target, to).await?;
+        Ok(copied)
     }
 
     /// Does what changes the data of an open file.

@@ -453,7 +453,7 @@ impl Local {
             Ok(made) => made.entry.file.clone(),
             Err(_) => return answer.map(Outcome::Opened),
         };
-        let flags = flags - (OpenFlags::TRUNCATE | OpenFlags::EXCLUSIVE);
+        let flags = flags - OpenFlags::DONE_AT_FIRST;
         let again = op::Open { file, open, access, flags, proof: None };
         let mut opened = self.execute(origin.caller, Operation::Open(again.clone())).await;
         if opened == Err(Errno::Access) {

@@ -78,6 +78,7 @@ pub mod turns;
 mod unpassed;
 mod write_back;
 pub mod write_behind;
+mod write_opens;
 mod writing;
 mod written;
 

@@ -53,8 +53,10 @@ pub struct OpenFile {
     pub following: Option<Following>,
     /// The thread that has written through it last.
     pub writer: AtomicU32,
-    /// What is written is on the disk when that is answered: it was opened so.
+    /// What is written is on the disk when that is answered: its home has opened it so.
     pub syncs: bool,
+    /// It is to be, but its home has not: each change is followed by a sync ([`OpenFlags::sync`]).
+    pub asks_for_sync: Option<bool>,
     /// For which job it is read and written.
     pub job: UserJob,
     /// Whether what is written through it may be kept back.
@@ -165,6 +167,7 @@ impl OpenFile {
             job,
             writer: AtomicU32::new(0),
             syncs: false,
+            asks_for_sync: None,
             writes_behind: false,
             unleased_reads: None,
             read_at,

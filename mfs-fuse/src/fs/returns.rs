@@ -6,7 +6,6 @@ use mfs::types::{Leases, OpenFlags};
 use mfs::wire::features;
 
 use super::backing::Backing;
-use super::cache::Changing;
 use super::handle_map::OpenFile;
 use super::pages::Key;
 use super::process::Asker;
@@ -29,16 +28,11 @@ impl MountedFs {
 
     /// The same for a file that is opened for writing: the flags that say so. Its pages are waited for, since no write is kept
     /// back beside them.
-    pub(super) async fn forgo_to_write(
-        &self,
-        asker: Asker,
-        place: &Place,
-        change: &Changing,
-    ) -> OpenFlags {
+    pub(super) async fn forgo_to_write(&self, asker: Asker, place: &Place) -> OpenFlags {
         let key = (place.node, place.home);
         let is_understood = matches!(place.backing, Backing::Remote(_))
             && self.cache.node(place.node).has(features::RETURNS);
-        if !is_understood || !change.bars_grants() || self.uses_handle(key) {
+        if !is_understood || self.uses_handle(key) {
             return OpenFlags::empty();
         }
         if let Some(forgone) = self.cache.pages.forgo(key)

@@ -107,7 +107,7 @@ impl Local {
         }
         let file = self.opens.find(ours).ok_or(Errno::BadF)?;
         let (open, access) = (server.new_open(), file.access());
-        let flags = file.flags() - OpenFlags::TRUNCATE - OpenFlags::EXCLUSIVE;
+        let flags = file.flags() - OpenFlags::DONE_AT_FIRST;
         let file = file.file().clone();
         let again = op::Open { file, open, access, flags, proof: None };
         let mut opened = server.call(origin, again.clone()).await;

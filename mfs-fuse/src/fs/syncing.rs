@@ -52,6 +52,17 @@ impl MountedFs {
         self.conflicts.tell(fh, (open.node, open.home))
     }
 
+    /// Data was changed otherwise than by write(2): syncs that if its open asks for it.
+    pub(super) async fn sync_as_opened(
+        self: &Arc<Self>,
+        asker: Asker,
+        fh: Fh,
+        open: &OpenFile,
+    ) -> Result<(), Errno> {
+        let Some(data_only) = open.asks_for_sync else { return Ok(()) };
+        self.fsync(asker, fh, data_only).await
+    }
+
     /// The id of a directory that its home does not know to be open, and need not.
     fn unopened_directory(&self, open: &OpenFile) -> Option<FileId> {
         let Opener::Here(here) = &open.opener else { return None };

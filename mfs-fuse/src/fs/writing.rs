@@ -64,6 +64,7 @@ impl MountedFs {
         }
         open.writer.store(asker.tid, Relaxed);
         let key = (open.node, open.home);
+        let way = WriteWay { sync: way.sync.or(open.asks_for_sync), ..way };
         self.follow_given_up(asker, key).await?;
         let keep = |is_mapped| {
             way.may_wait()
@@ -83,9 +84,20 @@ impl MountedFs {
             writing.has_kept(&data).await;
             return Ok(size);
         }
-        let size = self.write_now(asker, open, offset, data.clone(), way).await?;
+        // Its sync is one of all the file, and hears of a loss in place of all who use the same open at the home.
+        let is_fsync = way.sync.is_some() && open.writes_behind;
+        let written = self.write_now(asker, open, offset, data.clone(), way).await;
+        if is_fsync && let Err(errno @ (Errno::Io | Errno::NoSpc | Errno::DQuot)) = written {
+            // The answer does not say whether the write has failed or the sync.
+            self.tell_others(fh, &handle, errno);
+            self.conflicts.settle(key);
+        }
+        let size = written?;
         if let Some(written) = data.get(..size as usize).filter(|_| !way.appends) {
             writing.has_written(written);
+        }
+        if is_fsync {
+            self.conflicts.tell(fh, key)?;
         }
         Ok(size)
     }

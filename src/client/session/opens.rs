@@ -238,7 +238,7 @@ impl Opens {
     /// Without TRUNCATE and EXCLUSIVE, what they did is done, nor hints: it is in use.
     pub(super) fn reopening(&self, open: OpenId) -> Option<(Arc<Caller>, Operation)> {
         let o = self.table.get(&open)?;
-        let once = OpenFlags::TRUNCATE | OpenFlags::EXCLUSIVE | OpenFlags::HINTS;
+        let once = OpenFlags::DONE_AT_FIRST | OpenFlags::HINTS;
         let flags = o.flags - once;
         let (file, proof) = (o.file.clone(), o.proof.clone());
         let again = Open { file, open, access: o.access, flags, proof };

@@ -22,6 +22,7 @@ use super::unmade::{Stage, Unmade};
 use crate::fs::backing::{Backing, Origin};
 use crate::fs::cache::Deferred;
 use crate::fs::handle_map::Handle;
+use crate::fs::home_open::HomeOpen;
 use crate::fs::inode_map::Subject;
 use crate::fs::io::attr_of;
 use crate::fs::remote::Remote;
@@ -172,7 +173,8 @@ impl Making {
             let backing = Backing::Remote(self.remote.clone());
             let place = Place { node, file, home, backing, is_root: false };
             let (found, asked) = ((*ino, true), (self.create.access, self.create.flags));
-            let open = fs.open_file(self.caller.clone(), found, place, made.open.into(), asked);
+            let open = HomeOpen::answered(made.open, asked, opened);
+            let open = fs.open_file(self.caller.clone(), found, place, open, asked);
             open.writer.store(self.unmade.maker.tid, Relaxed);
             open.job.set_none();
             open.home_open().into_iter().for_each(|home| home.used().writes(0));

@@ -114,7 +114,8 @@ impl MountedFs {
             return Ok(());
         };
         // As long as others of this node write the file nobody finds it closed.
-        if home.is_used_by_others() || !home.used().wrote.swap(false, Relaxed) {
+        let is_written_on = home.is_used_by_others() && self.do_others_write(open.ino, handle);
+        if is_written_on || !home.used().wrote.swap(false, Relaxed) {
             return Ok(());
         }
         let key = (open.node, open.home);

@@ -34,7 +34,8 @@ impl MountedFs {
         data: &[u8],
         is_mapped: bool,
     ) -> Option<u32> {
-        let open = handle.as_open().filter(|open| open.writes_behind)?;
+        let open =
+            handle.as_open().filter(|open| open.writes_behind && open.asks_for_sync.is_none())?;
         open.writer.store(asker.tid, Ordering::Relaxed);
         // While somebody asks: it is carried for him later.
         Self::know_job(open, asker);
