@@ -40,9 +40,10 @@ pub struct Changing {
 // === impl Changing ===
 
 impl Changing {
-    /// Begins a change of attributes, and with `DIRECTORY` of names.
+    /// Begins a change of attributes, and with `DIRECTORY` of names. Also without a connection: over the next one a question may
+    /// be answered before it is made, and no session is asked for leases on account of its own change.
     pub fn begin(node: Arc<NodeCache>, touches: &[Touch]) -> Self {
-        let own = (node.is_granting() && !touches.is_empty()).then(|| node.begin_change(touches));
+        let own = (!touches.is_empty()).then(|| node.begin_change(touches));
         let touches = touches.to_vec();
         Self { node, touches, own, reached: Vec::new(), known: Vec::new(), data: None }
     }
@@ -104,22 +105,13 @@ impl Changing {
         self.known.last().map(|(_, ino)| *ino)
     }
 
-    /// Whether answers grant nothing on what it touches until it ends: not if it began without a session.
-    pub const fn bars_grants(&self) -> bool {
-        self.own.is_some()
-    }
-
     fn reaching<const N: usize>(mut self, directories: [Reached<'_>; N]) -> Self {
-        if self.own.is_some() {
-            self.reached = directories.map(|at| (at.home, at.file.clone())).into();
-        }
+        self.reached = directories.map(|at| (at.home, at.file.clone())).into();
         self
     }
 
     fn knowing(mut self, files: impl IntoIterator<Item = (FileId, InodeNo)>) -> Self {
-        if self.own.is_some() {
-            self.known = files.into_iter().collect();
-        }
+        self.known = files.into_iter().collect();
         self
     }
 
@@ -361,5 +353,26 @@ impl Drop for Changing {
         if let Some((behind, file)) = self.data.take() {
             behind.forget_seen(file);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{NOW, answer, begin, entry, node_with};
+    use super::*;
+
+    #[test]
+    fn what_overtakes_a_change_that_began_without_a_connection_is_not_remembered() {
+        let (node, old) = (node_with(0), entry(2, 0).attr);
+        let ask =
+            || node.note_attr(NOW, node.stamp(), &answer(Ok(old.clone()), Leases::ATTRIBUTES));
+        node.lost();
+        let write = Changing::begin(Arc::clone(&node), &[(old.ino, Leases::ATTRIBUTES)]);
+        begin(&node, true, true);
+        ask();
+        write.end(NOW, &Answered::without(Ok(())));
+        assert_eq!(node.attr_if_held(NOW, old.ino), None);
+        ask();
+        assert!(node.attr_if_held(NOW, old.ino).is_some());
     }
 }

@@ -68,7 +68,7 @@ pub(in crate::fs) fn entry(number: u64, size: u64) -> Entry {
     Entry { file, attr }
 }
 
-fn answer<T>(result: Result<T, Errno>, leases: Leases) -> Answered<T> {
+pub(super) fn answer<T>(result: Result<T, Errno>, leases: Leases) -> Answered<T> {
     Answered { leases, ..Answered::without(result) }
 }
 
@@ -86,7 +86,7 @@ pub(in crate::fs) fn node_with(more: u64) -> Arc<NodeCache> {
     node
 }
 
-fn begin(node: &NodeCache, trusts_root: bool, is_resumed: bool) {
+pub(super) fn begin(node: &NodeCache, trusts_root: bool, is_resumed: bool) {
     begin_with(node, 0, trusts_root, is_resumed);
 }
 
