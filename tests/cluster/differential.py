@@ -1,6 +1,7 @@
 """THEME SEED STEPS MODEL WAY...: random calls in an empty directory, to which all ways lead, must end as they do in the local directory MODEL."""
 import ctypes
 import errno
+import fcntl
 import mmap
 import os
 import random
@@ -12,6 +13,7 @@ dice = random.Random(int(seed))
 libc = ctypes.CDLL(None, use_errno=True)
 AT_FDCWD, RENAME_EXCHANGE = -100, 2
 KEEP_SIZE, PUNCH_HOLE = 1, 2
+WRITING = [os.O_CREAT | access | flag for access in (os.O_WRONLY, os.O_RDWR) for flag in (0, os.O_TRUNC, os.O_DSYNC)]
 NOISE = random.Random(0).randbytes(1 << 20)
 
 
@@ -27,7 +29,7 @@ def put(path, number):
 
 def get(path):
     with open(path, "rb") as file:
-        return hash(file.read())
+        return file.read()
 
 
 def check(status):
@@ -39,9 +41,9 @@ def exchange(one, other):
     check(libc.renameat2(AT_FDCWD, one.encode(), AT_FDCWD, other.encode(), RENAME_EXCHANGE))
 
 
-def hold(path, number, slot):
+def hold(path, number, slot, flags=(os.O_RDONLY, os.O_RDWR, os.O_RDWR | os.O_CREAT)):
     """In place of what was open there."""
-    new = os.open(path, [os.O_RDONLY, os.O_RDWR, os.O_RDWR | os.O_CREAT][number % 3], 0o644)
+    new = os.open(path, flags[number % len(flags)], 0o644)
     os.close(slot[0])
     slot[0] = new
 
@@ -55,7 +57,13 @@ def piece(number):
 
 def allocate(number, slot):
     data, offset = piece(number)
-    check(libc.fallocate(slot[0], [0, KEEP_SIZE, KEEP_SIZE | PUNCH_HOLE][number % 3], ctypes.c_long(offset), ctypes.c_long(len(data))))
+    mode = [0, KEEP_SIZE, KEEP_SIZE | PUNCH_HOLE][number % 3]
+    arguments = slot[0], mode, ctypes.c_long(offset), ctypes.c_long(len(data))
+    status = libc.fallocate(*arguments)
+    # Nobody knows whether a hole was made while mfsd was killed (docs/SEMANTICS.md).
+    if status and mode & PUNCH_HOLE and ctypes.get_errno() == errno.EIO:
+        status = libc.fallocate(*arguments)
+    check(status)
 
 
 def map_anew(slot):
@@ -65,7 +73,7 @@ def map_anew(slot):
 
 
 def load(slot):
-    return [hash(mapping[:mapping.size()]) for mapping in slot[1:]]
+    return b"".join(mapping[:mapping.size()] for mapping in slot[1:])
 
 
 def store(number, slot):
@@ -101,7 +109,7 @@ LOOKS = {
     "stat": lambda p, q, n, s: told(os.stat(p)),
     "get": lambda p, q, n, s: get(p),
     "list": lambda p, q, n, s: sorted((entry.name, told(os.lstat(entry))) for entry in list(os.scandir(p[:-2]))),
-    "pread": lambda p, q, n, s: hash(os.pread(s[0], 5000, n)),
+    "pread": lambda p, q, n, s: os.pread(s[0], 5000, n),
     "fstat": lambda p, q, n, s: told(os.fstat(s[0])),
     "fstatat": lambda p, q, n, s: told(os.lstat(q[-1], dir_fd=s[0])),
 }
@@ -118,7 +126,7 @@ THEMES = {
         "store": lambda p, q, n, s: store(n, s),
     }, {
         **{f"load {weight}": lambda p, q, n, s: load(s) for weight in range(4)},
-        "read": lambda p, q, n, s: hash(os.pread(s[0], len(NOISE), 0)),
+        "read": lambda p, q, n, s: os.pread(s[0], len(NOISE), 0),
     }, [1]),
     "users": (["put", "mkdir", "unlink", "rmdir", "rename", "link", "lstat", "get", "list"], {
         "become": lambda p, q, n, s: become([0, 1001, 1002][n % 3]),
@@ -132,6 +140,11 @@ THEMES = {
         "access": lambda p, q, n, s: os.access(p, n % 8, effective_ids=True),
     }, [1, 1, 2]),
 }
+# Those of "data" on one name, which is opened in many ways.
+THEMES["opens"] = (["unlink", "lstat", "fstat", "pread"], THEMES["data"][1] | {
+    **{f"open {weight}": lambda p, q, n, s: hold(p[:-1] + "x", n, s, WRITING) for weight in range(3)},
+    "lock": lambda p, q, n, s: [fcntl.lockf(s[0], kind) for kind in (fcntl.LOCK_EX, fcntl.LOCK_UN) if n % 4 == 0],
+}, THEMES["data"][2] | {"end": lambda p, q, n, s: os.lseek(s[0], 0, os.SEEK_END)}, [1])
 
 
 def outcome(call, top, paths, number, slot):
@@ -139,6 +152,13 @@ def outcome(call, top, paths, number, slot):
         return call(*(f"{top}/{path}" for path in paths), number, slot)
     except OSError as error:
         return errno.errorcode[error.errno]
+
+
+def difference(got, expected):
+    if not (isinstance(got, bytes) and isinstance(expected, bytes)):
+        return f"{got!r:.999} instead of {expected!r:.999}"
+    wrong = [at for at, (one, other) in enumerate(zip(got, expected)) if one != other]
+    return f"{len(got)} bytes for {len(expected)}, of which {len(wrong)} differ, between {wrong[:1] + wrong[-1:]}"
 
 
 common, *further, depths = THEMES[theme]
@@ -159,6 +179,6 @@ for step in range(int(steps)):
     got, expected = (outcome(call, top, paths, number, held) for top, held in zip([way, model], slots[slot]))
     said = f"{step}: {name} {paths} {number}, slot {slot}, in {way}"
     if got != expected:
-        sys.exit("\n".join([*changes[-20:], f"{said}: {got} instead of {expected}, with seed {seed}"]))
+        sys.exit("\n".join([*changes[-20:], f"{said}: {difference(got, expected)}, with seed {seed}"]))
     if name in calls[0] and not isinstance(got, str):
         changes.append(said)
