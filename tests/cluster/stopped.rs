@@ -6,6 +6,10 @@ use mfs_tests::{Cluster, Setup, eventually};
 
 const LONG: Duration = Duration::from_secs(30);
 
+/// Flags that empty a file: through what its home has open already, and by another open there.
+const TRUNCATING: [&str; 2] =
+    ["os.O_WRONLY | os.O_TRUNC", "os.O_WRONLY | os.O_TRUNC | os.O_NOATIME"];
+
 /// `tell` has the home learn what is locked. `together` has calls come to a home that is stopped (`while_stopped`).
 pub(super) const BEGIN: &str = "
 import ctypes, mmap, os, signal, struct, time
@@ -70,13 +74,17 @@ pub(super) fn all_recalls_were_answered(cluster: &Cluster) {
 
 #[test]
 fn a_truncation_of_who_was_killed_takes_nothing_that_was_written_after_his_end() {
-    let cluster = Setup::nodes(2).up();
-    cluster.node(2).run("echo before >/data/f");
-    let program = "f = os.open('f', os.O_RDWR); os.stat('f'); pause()
-killed(os.open, 'f', os.O_WRONLY | os.O_TRUNC)
-together(lambda data: os.write(f, data), [b'new']); time.sleep(1); os.fsync(f)";
-    while_stopped(&cluster, program);
-    assert_eq!(cluster.node(2).run("cat /data/f"), "new");
+    for flags in TRUNCATING {
+        let cluster = Setup::nodes(2).up();
+        cluster.node(2).run("echo before >/data/f");
+        let program = format!(
+            "f = os.open('f', os.O_RDWR); os.stat('f'); pause()
+killed(os.open, 'f', {flags})
+together(lambda data: os.write(f, data), [b'new']); time.sleep(1); os.fsync(f)"
+        );
+        while_stopped(&cluster, &program);
+        assert_eq!(cluster.node(2).run("cat /data/f"), "new");
+    }
 }
 
 #[test]
@@ -185,10 +193,14 @@ f = os.open('f', os.O_RDWR); there = mmap.mmap(f, 0); begin = ThreadPoolExecutor
 
 #[test]
 fn what_was_stored_before_a_truncation_is_not_written_after_it() {
-    let program = "there[5000] = 1; cut = begin(os.open, 'f', os.O_WRONLY | os.O_TRUNC)
-pause(); together(lambda _: there.flush(), [0]); cut.result()";
-    let cluster = while_held(Setup::nodes(2), "Open@20", program);
-    assert_eq!(cluster.node(2).run("stat -c %s /data/f"), "0");
+    for (flags, point) in TRUNCATING.into_iter().zip(["SetAttributes", "Open@20"]) {
+        let program = format!(
+            "there[5000] = 1; cut = begin(os.open, 'f', {flags})
+pause(); together(lambda _: there.flush(), [0]); cut.result()"
+        );
+        let cluster = while_held(Setup::nodes(2), point, &program);
+        assert_eq!(cluster.node(2).run("stat -c %s /data/f"), "0");
+    }
 }
 
 #[test]

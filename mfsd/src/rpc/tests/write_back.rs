@@ -31,10 +31,11 @@ async fn storer(daemon: &Daemon) -> (Client, SessionId, DataVersion) {
     (client, welcome.session, read.version.expect("it comes with the lease"))
 }
 
-/// The client of a session over a new stream: it holds nothing any more.
+/// The client of a session over a new stream, after its leases were taken as at the end of their term.
 async fn come_back(daemon: &Daemon, client: Client, session: SessionId) -> Client {
     let next = client.next;
     drop(client);
+    daemon.service.dispatch.coherence.left(session);
     let (client, _) = daemon.greeted_with(remembering(Some(session))).await;
     Client { next, ..client }
 }
