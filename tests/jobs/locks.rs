@@ -8,7 +8,8 @@ use mfs_tests::{Cluster, Node, Setup, eventually};
 const LONG: Duration = Duration::from_secs(60);
 
 /// Takes a lock of each kind on files in the working directory, and gives them back when it is told so. The file
-/// with the lock of ranges is mapped, too: whoever restores it opens and closes it again.
+/// with the lock of ranges is mapped, too: whoever restores it opens and closes it again. Meanwhile it asks for one that it
+/// cannot have, also first thing after a move.
 const HOLDER: &str = r"
 import fcntl, mmap, os, struct, time
 def ofd(file, kind, start, length):
@@ -22,7 +23,12 @@ ofd(described, fcntl.F_WRLCK, 100, 0)
 again = open('described', 'r+b')
 fcntl.flock(shared, fcntl.LOCK_SH)
 open('held', 'w').close()
-while not os.path.exists('give'): time.sleep(0.02)
+other = open('whole')
+while not os.path.exists('give'):
+    time.sleep(0.02)
+    try: fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError: pass
+    else: assert False
 assert mapped[0] == 120
 fcntl.lockf(ranges, fcntl.LOCK_UN)
 fcntl.flock(whole, fcntl.LOCK_UN)

@@ -326,6 +326,10 @@ impl Guest {
                 self.end_input();
             }
             Some(Heard::Notice(Notice::Prepared)) => {
+                // It has its locks. What it locks and closes next is its own doing, and comes before the word that it runs.
+                if let Stage::Held { restoring, .. } = &mut self.stage {
+                    *restoring = None;
+                }
                 self.outputs.send(Output::Restored(v1::JobRestored {})).await?;
             }
             Some(Heard::Report(Report::Running)) => self.started().await?,
