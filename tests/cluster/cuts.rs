@@ -76,7 +76,7 @@ fn mount(node: Node<'_>, armed: &str) {
 }
 
 /// How many requests a mount has sent, and how many of them again.
-fn sent(node: Node<'_>) -> (u64, u64) {
+pub(super) fn sent(node: Node<'_>) -> (u64, u64) {
     let figures = node.mount_figures();
     let count = |name: &str| {
         let figure = &figures[name];

@@ -61,7 +61,7 @@ def allocate(number, slot):
     arguments = slot[0], mode, ctypes.c_long(offset), ctypes.c_long(len(data))
     status = libc.fallocate(*arguments)
     # Nobody knows whether a hole was made while mfsd was killed (docs/SEMANTICS.md).
-    if status and mode & PUNCH_HOLE and ctypes.get_errno() == errno.EIO:
+    if status and mode & PUNCH_HOLE and ctypes.get_errno() == errno.EIO and os.path.exists("/run/home-is-killed"):
         status = libc.fallocate(*arguments)
     check(status)
 

@@ -4,7 +4,7 @@
 use std::process::Child;
 use std::time::Duration;
 
-use mfs_tests::{Node, Setup, pause};
+use mfs_tests::{Cluster, Node, Setup, pause};
 
 use crate::overtaking::{cut, restart};
 
@@ -48,9 +48,8 @@ fn start(
 }
 
 /// Works on one file while a `mishap` befalls its home again and again. `SEEDS` says how often (1); `make soak` asks for many.
-fn disturb(mishap: fn(Node<'_>), interval: Duration) {
+fn disturb(cluster: &Cluster, mishap: fn(Node<'_>), interval: Duration) {
     let seeds = std::env::var("SEEDS").map_or(1, |seeds| seeds.parse().expect("SEEDS is a number"));
-    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     for seed in 0..seeds {
         let (model, way) = (format!("/data/{seed}"), format!("/mfs/n2/data/{seed}"));
@@ -94,10 +93,15 @@ fn so_they_do_where_changes_are_made_later() {
 
 #[test]
 fn while_connections_are_cut() {
-    disturb(cut, Duration::from_millis(100));
+    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
+    disturb(&cluster, cut, Duration::from_millis(100));
+    let (_, repeated) = crate::cuts::sent(cluster.node(1));
+    assert!(repeated > 0, "no request was under way at a cut");
 }
 
 #[test]
 fn while_the_home_is_killed() {
-    disturb(restart, Duration::from_secs(1));
+    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
+    cluster.node(1).run("touch /run/home-is-killed"); // for `allocate` of the program
+    disturb(&cluster, restart, Duration::from_secs(1));
 }
