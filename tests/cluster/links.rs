@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
-use mfs_tests::{Cluster, Setup, eventually};
+use mfs_tests::{Cluster, Node, Setup, eventually};
 
-/// Nodes of which the first has a link of so many megabits a second and a round trip of 20 ms.
+/// Gives a node a link of so many megabits a second and a round trip of 20 ms.
+fn slow_down(node: Node<'_>, megabits: &str) {
+    let link = ["-c", include_str!("../../scripts/bench/link.py"), megabits, "20", "0"];
+    let made = node.command("python3").args(link).status();
+    assert!(made.expect("mfs lab exec starts").success(), "the kernel needs CONFIG_TUN");
+}
+
+/// Nodes of which the first has such a link.
 fn linked(setup: Setup, megabits: &str) -> Cluster {
     let cluster = setup.up();
-    let link = ["-c", include_str!("../../scripts/bench/link.py"), megabits, "20", "0"];
-    let made = cluster.node(1).command("python3").args(link).status();
-    assert!(made.expect("mfs lab exec starts").success(), "the kernel needs CONFIG_TUN");
+    slow_down(cluster.node(1), megabits);
     eventually("n2 is reached over it", Duration::from_secs(60), || {
         cluster.node(1).try_run("ls /mfs/n2/data").status.success()
     });
@@ -52,6 +57,24 @@ print('begun', flush=True); sys.stdin.readline()";
     assert_recalls_answered(&cluster);
     let writes = &cluster.node(1).mount_figures()["mfs_client_requests_sent_total"]["Write"];
     assert!(writes.as_u64().expect("a number") < 100, "{writes} for 3,584 pages");
+}
+
+/// They take 25 s, which nobody else would be let wait.
+#[test]
+fn stores_that_nobody_waits_for_take_their_time_after_a_cut() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("truncate -s 3M /data/f");
+    let program = "import fcntl, mmap, os
+f = os.open('/mfs/n2/data/f', os.O_RDWR); fcntl.flock(f, fcntl.LOCK_EX)
+pages = mmap.mmap(f, 0); pages[:] = pages[:].replace(bytes(1), b'x')
+print('begun', flush=True); input(); os.fsync(f)";
+    n1.run_paused(program, &[], || {
+        slow_down(n1, "1");
+        crate::overtaking::cut(n2);
+    });
+    assert_eq!(n2.run("ls /data; tr -cd x </data/f | wc -c"), format!("f\n{}", 3 << 20));
+    assert_recalls_answered(&cluster);
 }
 
 #[test]

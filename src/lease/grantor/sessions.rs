@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{Action, Grantor, RecallId, Touch};
+use super::{Action, Grantor, RecallId, Terms, Touch};
 use crate::types::{InodeNo, Leases, SessionId};
 
 /// What a client that greets again has not done with by forgetting it: it has yet to tell its opens, to send what it has kept back,
@@ -35,8 +35,18 @@ pub(super) struct SessionState {
     recalled: BTreeMap<InodeNo, SmallVec<[(RecallId, Leases); 1]>>,
     /// The recalls that are not wholly answered: since when, and how many files they wait for.
     asked: BTreeMap<RecallId, (Duration, usize)>,
-    /// The recall that followed its latest greeting, and when it was first asked so without answering since.
-    asked_anew: Option<(RecallId, Duration)>,
+    /// The recall that followed its latest greeting, until that is wholly answered.
+    asked_anew: Option<AskedAnew>,
+}
+
+/// A recall of all that outlasts a greeting, whether anybody wants it or not.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct AskedAnew {
+    recall: RecallId,
+    /// When the session was first asked so without answering since.
+    first: Duration,
+    /// The files of it that somebody wants, and since when.
+    awaited: BTreeMap<InodeNo, Duration>,
 }
 
 /// Since when something is held, for people: two grantors that differ in nothing else are the same.
@@ -152,10 +162,49 @@ impl SessionState {
                 *files -= 1;
                 if *files == 0 {
                     self.asked.remove(&recall);
+                    self.asked_anew.take_if(|anew| anew.recall == recall);
                 }
+            }
+            if let Some(anew) = self.asked_anew.as_mut().filter(|anew| anew.recall == recall) {
+                anew.awaited.remove(&ino);
             }
         }
         given
+    }
+
+    /// Somebody wants this, which it may have been asked for only because it has greeted.
+    fn note_awaited(&mut self, now: Duration, (ino, wanted): Touch) {
+        let Some(anew) = &mut self.asked_anew else { return };
+        let mut asked = self.recalled.get(&ino).into_iter().flatten();
+        if asked.any(|(recall, leases)| *recall == anew.recall && leases.intersects(wanted)) {
+            anew.awaited.entry(ino).or_insert(now);
+        }
+    }
+
+    /// Since when somebody wants any of these leases.
+    fn awaited_since(&self, (ino, held): Touch) -> Option<Duration> {
+        let since = |(recall, _): &(RecallId, Leases)| match &self.asked_anew {
+            Some(anew) if anew.recall == *recall => anew.awaited.get(&ino).copied(),
+            _ => Some(self.asked.get(recall)?.0),
+        };
+        let asked = self.recalled.get(&ino)?.iter();
+        asked.filter(|(_, leases)| leases.intersects(held)).filter_map(since).min()
+    }
+
+    /// When it must have answered its oldest recall. What nobody wants has time for as long as data is under way.
+    fn deadline(&self, terms: &Terms) -> Option<Duration> {
+        let deadline = |(recall, (since, _)): (&RecallId, &(Duration, usize))| {
+            let wanted = match self.asked_anew.as_ref().filter(|anew| anew.recall == *recall) {
+                Some(anew) => anew.awaited.values().min(),
+                None => Some(since),
+            };
+            let since = self.excused.max(*since);
+            let latest =
+                wanted.map_or(Duration::MAX, |at| since.max(*at) + terms.longest_patience());
+            self.carries_until.clamp(since + terms.patience, latest)
+        };
+        // The oldest may be that of the greeting.
+        self.asked.iter().take(2).map(deadline).min()
     }
 
     /// It holds nothing any more: what it held.
@@ -212,10 +261,12 @@ impl Grantor {
                 wanted.push((*ino, held - state.not_asked(*ino, Leases::HANDLE)));
             }
         }
-        let unanswered = state.asked_anew.filter(|(recall, _)| state.asked.contains_key(recall));
-        let first = unanswered.map_or(now, |(_, first)| first);
+        let first = state.asked_anew.as_ref().map_or(now, |anew| anew.first);
+        let awaited =
+            wanted.iter().filter_map(|touch| Some((touch.0, state.awaited_since(*touch)?)));
+        let anew = AskedAnew { recall: self.last_recall + 1, first, awaited: awaited.collect() };
         let is_asked = wanted.iter().any(|(_, leases)| !leases.is_empty());
-        state.asked_anew = is_asked.then_some((self.last_recall + 1, first));
+        state.asked_anew = is_asked.then_some(anew);
         let mut files = state.clear();
         for (ino, held, since) in &lasting {
             state.files.insert(*ino, *since);
@@ -359,6 +410,7 @@ impl Grantor {
             let Some(file) = self.files.get(ino) else { continue };
             for (session, held) in file.holders.iter().filter(|(holder, _)| whom(*holder)) {
                 let Some(state) = self.sessions.get_mut(session) else { continue };
+                state.note_awaited(now, (*ino, *touched));
                 let wanted = state.not_asked(*ino, *held & *touched);
                 if wanted.is_empty() {
                     continue;
@@ -398,12 +450,9 @@ impl Grantor {
     /// Cuts off who goes on talking but does not return what it was asked for. Who is silent lapses anyway,
     /// not later, and may keep its opens.
     pub(super) fn lose_patience(&mut self, now: Duration, out: &mut Vec<Action>) {
-        let (patience, longest) = (self.terms.patience, self.terms.longest_patience());
         for (session, state) in &mut self.sessions {
-            let end = |since| state.carries_until.clamp(since + patience, since + longest);
-            let oldest =
-                state.asked.values().next().map(|(since, _)| end(state.excused.max(*since)));
-            if !state.cut && oldest.is_some_and(|end| now >= end && state.heard >= end) {
+            let deadline = state.deadline(&self.terms);
+            if !state.cut && deadline.is_some_and(|end| now >= end && state.heard >= end) {
                 state.cut = true;
                 out.push(Action::Cut(*session));
             }

@@ -160,6 +160,43 @@ fn who_greets_again_and_again_and_returns_nothing_is_cut() {
     assert_eq!((1..60).find(is_cut), Some(1 + TERM.as_secs() + 5));
 }
 
+/// When a session is cut that greets at 2 s and at 30 s, carries data until 70 s, and never returns the first file.
+fn cut_after_greetings(others: &[(u64, Event)]) -> Option<u64> {
+    let mut grantor = grantor(None);
+    assert!([1, 2].iter().all(|file| grant(&mut grantor, 0, 1, (ino(*file), Leases::DATA_WRITE))));
+    (1..100).find(|now| {
+        let word = match now {
+            2 | 30 => Event::Attached,
+            ..=70 => Event::Carried,
+            _ => Event::Heard,
+        };
+        grantor.step(at(*now), word(session(1)));
+        grant(&mut grantor, *now, 1, (ino(3), A));
+        for (_, event) in others.iter().filter(|(when, _)| when == now) {
+            grantor.step(at(*now), event.clone());
+        }
+        grantor.step(at(*now), Event::Tick) == [Action::Cut(session(1))]
+    })
+}
+
+#[test]
+fn what_nobody_wants_has_time_after_a_greeting_while_data_is_under_way() {
+    let (idle, touch) = (Some(70 + TERM.as_secs()), (ino(2), Leases::DATA_WRITE));
+    assert_eq!(cut_after_greetings(&[]), idle);
+    let returned = Event::Returned(session(1), 1, vec![touch]);
+    assert_eq!(cut_after_greetings(&[(5, change(7, 2, &[touch])), (6, returned)]), idle);
+}
+
+#[test]
+fn who_wants_something_waits_no_longer_for_that() {
+    let wants = |touch| change(7, 2, &[touch]);
+    let data = (ino(1), Leases::DATA);
+    assert_eq!(cut_after_greetings(&[(1, wants(data))]), Some(2 + 4 * 5), "before a greeting");
+    assert_eq!(cut_after_greetings(&[(25, wants(data))]), Some(25 + 4 * 5), "between two");
+    assert_eq!(cut_after_greetings(&[(40, Event::Noticed(vec![data]))]), Some(40 + 4 * 5));
+    assert_eq!(cut_after_greetings(&[(40, wants((ino(3), A)))]), Some(40 + 4 * 5), "another file");
+}
+
 #[test]
 fn grace_ends_with_the_last_greeting_or_in_time() {
     let event = || change(7, 1, &[(ino(1), A)]);
