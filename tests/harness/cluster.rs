@@ -148,13 +148,11 @@ impl Cluster {
 
     /// What `mfs lab ls --json` says of it.
     pub fn describe(&self) -> Value {
-        let output = lab(&["ls", "--json"]);
+        let output = lab(&["ls", "--name", &self.name, "--json"]);
         assert!(output.status.success(), "mfs lab ls: {}", said(&output));
-        let all: Value =
-            serde_json::from_slice(&output.stdout).expect("mfs lab ls --json prints JSON");
-        let labs = all.as_array().expect("an array of laboratories");
-        let own = labs.iter().find(|lab| lab["name"] == self.name.as_str());
-        own.unwrap_or_else(|| panic!("{} is not in {all}", self.name)).clone()
+        let [own]: [Value; 1] =
+            serde_json::from_slice(&output.stdout).expect("an array of one laboratory");
+        own
     }
 
     /// `mfs lab COMMAND --name THIS NODE`.

@@ -55,15 +55,15 @@ enum NodeState {
     Off,
 }
 
-/// Shows all labs below the same directory as `any`.
-pub(super) fn run(any: &Home, json: bool) -> anyhow::Result<ExitCode> {
-    let names = any.siblings()?;
+/// All labs below the same directory as `any`.
+pub(super) fn all(any: &Home) -> anyhow::Result<Vec<Lab>> {
     // A lab that is being made or ended right now has no description.
-    let labs: Vec<Shown> = names
-        .into_iter()
-        .filter_map(|name| Lab::find(any.of(name)).ok())
-        .map(|lab| Shown::of(&lab))
-        .collect();
+    Ok(any.siblings()?.into_iter().filter_map(|name| Lab::find(any.of(name)).ok()).collect())
+}
+
+/// Shows these labs.
+pub(super) fn run(labs: &[Lab], json: bool) -> anyhow::Result<ExitCode> {
+    let labs: Vec<Shown> = labs.iter().map(Shown::of).collect();
     if json {
         return print_json(&labs);
     }

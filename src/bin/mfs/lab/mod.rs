@@ -114,8 +114,11 @@ enum Command {
     #[command(after_help = "Examples:\n  mfs lab heal n2")]
     Heal(WhichNode),
     /// List labs and their nodes
-    #[command(after_help = "Examples:\n  mfs lab ls\n  mfs lab ls --json")]
+    #[command(after_help = "Examples:\n  mfs lab ls\n  mfs lab ls --name two --json")]
     Ls {
+        /// Only this lab
+        #[arg(long, value_name = "LAB")]
+        name: Option<LabName>,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -159,7 +162,10 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
             change(lab(which.lab.name)?, |lab| faults::partition(lab, which.node))
         }
         Command::Heal(which) => change(lab(which.lab.name)?, |lab| faults::heal(lab, which.node)),
-        Command::Ls { json } => list::run(&home("default".parse()?)?, json),
+        Command::Ls { name: Some(name), json } => list::run(&[lab(name)?], json),
+        Command::Ls { name: None, json } => {
+            list::run(&list::all(&home("default".parse()?)?)?, json)
+        }
         Command::Down(which) => down::run(&home(which.name)?),
         Command::Keeper { name } => keeper::run(&home(name)?),
         Command::Node { name, node } => node::launch(&lab(name)?, node),
