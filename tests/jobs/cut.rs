@@ -191,12 +191,15 @@ fn signals_arrive_once_although_the_way_is_cut_under_them() {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     let line = "
-        trap 'echo USR1 >>/data/heard' USR1
-        trap 'echo USR2 >>/data/heard' USR2
+        trap 'echo USR1 >>/data/heard; echo USR1: $? >&2' USR1
+        trap 'echo USR2 >>/data/heard; echo USR2: $? >&2' USR2
         touch /data/ready
         until test -e /data/enough; do sleep 0.05; done";
     n1.run("mkdir -p /data");
-    let job = Moving::begin(&cluster, line);
+    let mut job = Moving::begin(&cluster, line);
+    // A failure then shows whether the signal was lost or the line.
+    let said = BufReader::new(job.command.stderr.take().expect("it is piped"));
+    std::thread::spawn(|| said.lines().map_while(Result::ok).for_each(|line| eprintln!("{line}")));
     let mut expected = Vec::new();
     let mut sends = |signal: &'static str| {
         n1.run(&format!("mfs kill -s {signal} {}", job.id));
