@@ -204,7 +204,7 @@ fn who_has_lost_his_lock_meanwhile_is_told() {
 
 /// How many locks of a kind the processes of a node have on its /data/f. /proc/locks may skip some while those of other tests
 /// come and go.
-fn locks_at(node: Node<'_>, kind: &str) -> usize {
+pub(super) fn locks_at(node: Node<'_>, kind: &str) -> usize {
     let line = format!(
         "grep -sh \"{kind} .*:$(stat -c %i /data/f) \" /proc/[0-9]*/fdinfo/* | sort -u | wc -l"
     );

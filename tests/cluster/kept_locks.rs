@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mfs_tests::{Setup, eventually};
 
+use super::daemon_restart::locks_at;
 use super::stopped::{BEGIN, all_recalls_were_answered, while_stopped};
 
 const LONG: Duration = Duration::from_secs(30);
@@ -15,7 +16,8 @@ fn the_lock_of_a_second_owner_is_told_when_the_first_has_unlocked_his_range() {
 for how in (LOCK_EX | LOCK_NB, LOCK_UN): lockf(f, how, 1); tell(f)
 fcntl(f, F_OFD_SETLK, BYTE); pause()";
     cluster.node(1).run_paused(&format!("{BEGIN}{program}"), &[], || {
-        cluster.node(2).run("cat /data/f && grep -q OFDLCK.*:$(stat -c %i /data/f) /proc/locks");
+        cluster.node(2).run("cat /data/f");
+        assert_eq!(locks_at(cluster.node(2), "OFDLCK"), 1);
     });
     all_recalls_were_answered(&cluster);
 }

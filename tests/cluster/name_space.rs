@@ -75,7 +75,8 @@ fn magic_creates_here() {
     let n1 = cluster.node(1);
     n1.run("echo text >/mfs/magic/made-here");
     assert_eq!(n1.run("cat /mfs/magic/made-here"), "text");
-    assert_eq!(n1.run("find / -xdev -name made-here -not -path '/mfs/*' | wc -l"), "1");
+    assert_eq!(n1.run("cat /made-here"), "text");
+    cluster.node(2).run("test ! -e /made-here");
 }
 
 /// Nothing can be made beside the nodes, and nothing of theirs can be taken away.

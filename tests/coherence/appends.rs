@@ -78,7 +78,9 @@ fn race(two: &Two<'_>, sizes: &[usize]) {
 fn record(own: u8, number: usize, size: usize) -> Vec<u8> {
     let mut bytes = format!("{}{number:04}{size:08}", char::from(own)).into_bytes();
     let fill = if own == b'a' { b'0' } else { b'A' };
-    bytes.resize(size, fill + (number % 10) as u8);
+    // Without optimisation `resize` takes longer than the appends.
+    bytes.append(&mut vec![fill + (number % 10) as u8; size]);
+    bytes.truncate(size);
     bytes
 }
 
