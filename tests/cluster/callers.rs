@@ -52,3 +52,31 @@ fn root_without_capabilities_gains_none_by_passing_for_an_overlay() {
         assert_eq!(node.run(&format!("setpriv --bounding-set=-all,+setuid {ask}")), "False");
     }
 }
+
+/// Kernels that close descriptors while `/proc/PID/stat` is locked have the mount wait there, if it looks.
+#[test]
+fn a_program_is_started_although_the_home_of_a_file_that_closes_then_is_away() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    let program = "import os, subprocess
+log = os.open('/mfs/n2/data/log', os.O_WRONLY | os.O_CREAT | os.O_APPEND); print('begun', flush=True); input()
+subprocess.run(['echo', 'started'], close_fds=False)";
+    let said = n1.run_paused(program, &[], || {
+        n2.partition();
+        n1.run("until touch /mfs/n2/data 2>&1 | grep -q down; do sleep 0.1; done");
+    });
+    assert_eq!(said, "started");
+}
+
+/// mmap(2) waits for pages that are being read ahead, while `/proc/PID/cmdline` is locked.
+#[test]
+fn in_a_container_a_file_is_mapped_while_it_is_read_ahead() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run("cd /data && truncate -s 1M $(seq 10)");
+    cluster.node(1).run(
+        "unshare --pid --fork python3 -c \"import mmap, os
+for name in range(1, 11):
+    f = os.open(f'/mfs/n2/data/{name}', os.O_RDWR); os.posix_fadvise(f, 0, 1 << 20, os.POSIX_FADV_WILLNEED)
+    assert mmap.mmap(f, 4096, mmap.MAP_PRIVATE)[0] == 0\"",
+    );
+}

@@ -11,12 +11,14 @@
 
 use std::collections::HashMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::sync::LazyLock;
 
+use mfs::procfs;
 use mfs::sync::Mutex;
 use mfs::types::{Caller, NodeName};
 
-use super::process::{Asker, ProcessId};
+use super::process::{Asker, MAX_ANCESTORS};
 
 /// The name of a keeper's program, and its first argument.
 const PROGRAM: &[u8] = b"mfs-init";
@@ -25,8 +27,11 @@ const ROLES: [&[u8]; 2] = [b"keep", b"call"];
 /// Most processes that are remembered; then all are looked at again.
 const MOST_KNOWN: usize = 4_096;
 
+/// The number of a process, and the inode number and time of its directory in `/proc`, which the next of that number gets anew.
+type Key = (u32, u64, i64);
+
 /// The processes that are known to be of a job.
-static KNOWN: LazyLock<Mutex<HashMap<ProcessId, Kept>>> = LazyLock::new(Mutex::default);
+static KNOWN: LazyLock<Mutex<HashMap<Key, Kept>>> = LazyLock::new(Mutex::default);
 
 /// What a keeper says of its job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +47,7 @@ struct Kept {
 impl Asker {
     /// The home of the job that the process belongs to; `None` for a process that is none.
     pub fn home(self) -> Option<NodeName> {
-        self.process()?.kept().map(|kept| kept.home)
+        kept(self.pid()).map(|kept| kept.home)
     }
 
     /// The first process of the job that the process belongs to, by which mfsd knows the job.
@@ -51,40 +56,46 @@ impl Asker {
         if !self.is_apart() {
             return None;
         }
-        self.process()?.kept()?.first
+        kept(self.pid())?.first
     }
 }
 
-// === impl ProcessId ===
-
-impl ProcessId {
-    /// The user of the job that the process belongs to, or acts for, if that is not root.
-    pub(super) fn job_user(self) -> Option<Caller> {
-        self.kept().map(|kept| kept.user).filter(|user| user.uid != 0)
-    }
-
-    fn kept(self) -> Option<Kept> {
-        if let Some(kept) = KNOWN.lock().get(&self) {
-            return Some(kept.clone());
-        }
-        let mut first = None;
-        let kept = self.lineage().find_map(|process| {
-            let below = first.replace(process.pid);
-            kept_by(process).map(|kept| Kept { first: below, ..kept })
-        })?;
-        let mut known = KNOWN.lock();
-        if known.len() == MOST_KNOWN {
-            known.clear();
-        }
-        known.insert(self, kept.clone());
-        Some(kept)
-    }
+/// The user of the job that a process belongs to, or acts for, if that is not root.
+pub(super) fn user_of(pid: u32) -> Option<Caller> {
+    kept(pid).map(|kept| kept.user).filter(|user| user.uid != 0)
 }
 
-fn kept_by(process: ProcessId) -> Option<Kept> {
-    let command = fs::read(format!("/proc/{}/cmdline", process.pid)).ok()?;
-    let kept = parse(&command)?;
-    process.is_roots().then_some(kept)
+fn kept(pid: u32) -> Option<Kept> {
+    let directory = fs::metadata(format!("/proc/{pid}")).ok()?;
+    let key = (pid, directory.ino(), directory.ctime());
+    if let Some(kept) = KNOWN.lock().get(&key) {
+        return Some(kept.clone());
+    }
+    let kept = find_keeper(pid)?;
+    let mut known = KNOWN.lock();
+    if known.len() == MOST_KNOWN {
+        known.clear();
+    }
+    known.insert(key, kept.clone());
+    Some(kept)
+}
+
+/// Looks at a process and its ancestors. Any but a keeper may be waiting for this mount, so of those `status` alone is read.
+fn find_keeper(mut pid: u32) -> Option<Kept> {
+    let mut first = None;
+    for _ in 0..MAX_ANCESTORS {
+        let status = procfs::read(format!("/proc/{pid}/status")).ok()?;
+        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        if field("Name:")?.as_bytes() == PROGRAM
+            && field("Uid:")?.split_whitespace().all(|id| id == "0")
+            && let Ok(command) = fs::read(format!("/proc/{pid}/cmdline"))
+            && let Some(kept) = parse(&command)
+        {
+            return Some(Kept { first, ..kept });
+        }
+        (first, pid) = (Some(pid), field("PPid:")?.parse().ok()?);
+    }
+    None
 }
 
 /// What stands in a keeper's command (proc_pid_cmdline(5)).

@@ -2,6 +2,9 @@
 //!
 //! Nothing it says is cached and nothing is read after the reply: the kernel holds the asking thread in its
 //! system call until then, so what its files say cannot belong to another process of the same number.
+//!
+//! For READ, WRITE and FLUSH only `status` may be read. `stat`, `syscall` and `ns` can take the lock under which execve(2) closes
+//! files (fs/exec.c, `exec_update_lock`), and `cmdline` that under which mmap(2) waits for pages.
 
 use std::fs;
 use std::path::Path;
@@ -14,9 +17,9 @@ use mfs::types::op::{LockFamily, LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
 
 use super::call_line::{is_of_worker, names_a_path, opens_what_is_there, system_call};
-use super::compat;
 use super::signals::Signals;
 use super::statuses::Statuses;
+use super::{compat, job};
 
 /// Who asks, as the kernel's request says: identity and thread id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +89,7 @@ const LEFT_ALONE: Duration = Duration::from_micros(100);
 const MOST_LOOKS: usize = FALLS_ASLEEP + 500;
 
 /// Most ancestors looked at: a loop through a reused number must end.
-const MAX_ANCESTORS: usize = 1_024;
+pub(super) const MAX_ANCESTORS: usize = 1_024;
 
 /// System calls by what they do with a name. `compat` must know each call that this file names.
 const OPENS: [i64; 4] = [libc::SYS_open, libc::SYS_creat, libc::SYS_openat, libc::SYS_openat2];
@@ -142,7 +145,7 @@ impl Asker {
         // Root in the name of a job's user, as whoever images and restores the job: no more than the user.
         if self.uid == 0
             && (status.real != 0 || status.depth > 1)
-            && let Some(user) = ProcessId::of(status.tgid).and_then(ProcessId::job_user)
+            && let Some(user) = job::user_of(status.tgid)
         {
             let (pid, umask) = (status.tgid, status.umask);
             let capabilities = Capabilities::empty();
@@ -194,9 +197,7 @@ impl Asker {
 
     /// Whether the process lives in a pid namespace of its own, as those of a job do.
     pub fn is_apart(self) -> bool {
-        static OURS: LazyLock<Option<u64>> = LazyLock::new(|| namespace(&own_link("ns/pid")?));
-        let theirs = self.namespace();
-        theirs.is_some() && theirs != *OURS
+        self.status().is_some_and(|status| status.depth > 1)
     }
 
     /// The process of the thread, by its number; 0 if it cannot be seen.
@@ -359,14 +360,6 @@ impl ProcessId {
             if parent == 0 { None } else { Self::of(parent) }
         })
         .take(MAX_ANCESTORS)
-    }
-
-    /// Whether it is root's in every respect. Another than [`Self::owner`]: root owns the files of all processes
-    /// that may not be looked into (proc(5)).
-    pub fn is_roots(self) -> bool {
-        let status = procfs::read(format!("/proc/{}/status", self.pid)).unwrap_or_default();
-        let ids = status.lines().find_map(|line| line.strip_prefix("Uid:"));
-        ids.is_some_and(|ids| ids.split_whitespace().all(|id| id == "0"))
     }
 
     /// The user the process belongs to.
