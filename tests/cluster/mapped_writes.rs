@@ -1,6 +1,8 @@
 //! Files that are read through a mapping and changed by system calls, as by LMDB, bbolt and SQLite with `mmap_size`.
 
-use mfs_tests::{Cluster, Setup};
+use std::time::Duration;
+
+use mfs_tests::{Cluster, Setup, pause};
 
 /// Maps a file of 400 pages of zeros, and loads them all.
 const BEGIN: &str = "import ctypes, errno, mmap, os, threading
@@ -88,4 +90,24 @@ fn what_was_stored_goes_home_together_when_it_gets_another_length() {
     let writes = cluster.node(1).sent("Write");
     assert!(writes < 200, "of 400 pages: {writes}");
     assert_eq!(cluster.node(2).run("tr -dc x </data/f | wc -c"), (400 * 4096).to_string());
+}
+
+/// Beside a local writer a page comes without a lease. The kernel lets go of it by itself before the mount has it dropped.
+#[test]
+fn a_byte_is_stored_that_an_earlier_copy_of_its_page_had() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n1.run("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=drop=hold mount -t mfs mfs /mfs");
+    n2.run("mkfifo /run/go; (printf A; cat /run/go) >/data/f 2>&1 & until test -s /data/f; do sleep 0.01; done");
+    let program = "import mmap, os
+f = os.open('/mfs/n2/data/f', os.O_RDWR); there = mmap.mmap(f, 0); first = there[:1]
+print('begun', flush=True); input()
+there.madvise(mmap.MADV_DONTNEED); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_DONTNEED)
+print(first, there[:1]); there[:1] = first; there.flush()
+open('/run/mfs/go-on', 'w').close()";
+    let seen = n1.run_paused(program, &[], || {
+        n2.run(": >/run/go; printf B 1<>/data/f");
+        pause(Duration::from_secs(1));
+    });
+    assert_eq!((&*seen, &*n2.run("cat /data/f")), ("b'A' b'B'", "A"));
 }

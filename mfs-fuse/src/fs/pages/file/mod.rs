@@ -1,5 +1,6 @@
 //! `FilePages`: one file's pages in the kernel's cache, as a machine without I/O.
 
+mod stale;
 mod writes;
 
 use std::collections::BTreeSet;
@@ -10,9 +11,10 @@ use mfs::client::Returns;
 use mfs::types::{DataVersion, InodeNo, Leases};
 use tokio::sync::oneshot;
 
+use self::stale::Stale;
 pub(super) use self::writes::Write;
 use self::writes::Writes;
-use super::base::{Base, PAGE, Stored, add};
+use super::base::{PAGE, Stored, add};
 
 /// Bytes of a file.
 pub(super) type Range = std::ops::Range<u64>;
@@ -27,14 +29,6 @@ pub(super) struct Fill {
     /// How often everything had been lost by then.
     losses: u64,
     range: Range,
-}
-
-/// What a READ has brought that may not be kept.
-#[derive(Debug)]
-struct Stale {
-    number: FillNo,
-    range: Range,
-    base: Base,
 }
 
 /// All of a file.
@@ -198,9 +192,7 @@ impl FilePages {
             self.numbers.push(ino);
         }
         let mut to_drop = self.stale.iter().chain(&self.dropping);
-        let waits_for_it =
-            |stale: &Stale| stale.range.start < range.end && range.start < stale.range.end;
-        if self.phase == Phase::Finishing && !to_drop.any(waits_for_it) {
+        if self.phase == Phase::Finishing && !to_drop.any(|stale| stale.overlaps(range)) {
             let (sender, receiver) = oneshot::channel();
             self.waiting.push(sender);
             return Start::After(receiver);
@@ -223,8 +215,12 @@ impl FilePages {
         }
         self.unasked |= counts && leases.contains(Leases::HANDLE);
         if !counts || self.writes.cross(fill.number) || !self.is_protected() {
-            let (number, range) = (fill.number, fill.range.clone());
-            self.stale.push(Stale { number, base: Base::new(range.start, data.clone()), range });
+            self.stale.push(Stale::new(fill, data));
+        } else {
+            self.dropping
+                .iter_mut()
+                .chain(&mut self.stale)
+                .for_each(|stale| stale.replace(&fill.range));
         }
         self.settled();
         let is_wanted = !self.stale.is_empty() || self.phase == Phase::Finishing;
@@ -240,7 +236,7 @@ impl FilePages {
             let at = offset + start as u64;
             // The last one that brought it: nothing is read again before it was dropped.
             let stale = self.dropping.iter_mut().chain(&mut self.stale);
-            match stale.filter(|stale| stale.range.contains(&at)).max_by_key(|s| s.number) {
+            match stale.filter(|stale| stale.has(at)).max_by_key(|s| s.number) {
                 Some(stale) => {
                     for piece in stale.base.update(at, page) {
                         let piece = piece.start + start..piece.end + start;
