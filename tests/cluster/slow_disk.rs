@@ -86,3 +86,23 @@ fn direct_writes_within_a_file_need_not_wait_for_each_other() {
     assert!(succeeds(writers));
     cluster.node(2).run("cmp -n 8192 /bin/sh /data/image");
 }
+
+#[test]
+fn a_reader_waits_for_stores_whose_writing_has_timed_out() {
+    let cluster = holding(Setup::nodes(3).mounted("timeo=2"), "Write", 1);
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    n2.run("truncate -s 1M /data/f");
+    n3.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    let program = "import mmap, os
+there = mmap.mmap(os.open('/mfs/n2/data/f', os.O_RDWR), 0); there[:5], there[-4:] = b'first', b'last'
+print('begun', flush=True); input()";
+    n1.run_paused(program, &[], || {
+        let reader = begin(n3, "test \"$(tr -d '\\0' <f)\" = firstlast");
+        while_held(&cluster, 1, || {
+            eventually("n1 has given up waiting", LONG, || {
+                n1.run("cat /run/mfs/mfs-fuse.log").contains("stored bytes are kept here")
+            });
+        });
+        assert!(succeeds(reader));
+    });
+}

@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use mfs::client::Returns;
 use mfs::sync::Mutex;
 use mfs::types::op::MAX_IO;
-use mfs::types::{DataVersion, InodeNo, NodeId};
+use mfs::types::{DataVersion, InodeNo, Leases, NodeId};
 use tokio::sync::oneshot;
 
 use super::handle_map::Handle;
@@ -43,6 +44,8 @@ struct File {
     pieces: VecDeque<Piece>,
     /// Who waits until there is nothing left; dropped, they wake.
     waiting: Vec<oneshot::Sender<()>>,
+    /// What is given back then.
+    recalls: Vec<(u64, Leases, Returns)>,
 }
 
 /// Bytes that are to be written.
@@ -108,11 +111,21 @@ impl Backlog {
         let written = file.pieces.drain(..count.min(file.pieces.len()));
         let bytes: usize = written.map(|piece| piece.data.len()).sum();
         let is_last = file.pieces.is_empty();
-        if is_last {
-            inner.files.remove(&key);
-        }
+        let over = is_last.then(|| inner.files.remove(&key)).flatten();
         inner.bytes -= bytes;
+        drop(inner);
+        for (recall, leases, returns) in over.into_iter().flat_map(|file| file.recalls) {
+            self.give_back(key, recall, leases, &returns);
+        }
         !is_last
+    }
+
+    /// Gives leases on a file back as soon as nothing of it is left, which may be now.
+    pub(super) fn give_back(&self, key: Key, recall: u64, leases: Leases, returns: &Returns) {
+        if let Some(file) = self.inner.lock().files.get_mut(&key) {
+            return file.recalls.push((recall, leases, returns.clone()));
+        }
+        returns.give_back(recall, vec![(key.1, leases)]);
     }
 
     /// Waits until nothing of the file is left.

@@ -141,7 +141,7 @@ pub struct MountedFs {
     pub(crate) inodes: Arc<InodeMap>,
     handles: Arc<HandleMap>,
     conflicts: Conflicts,
-    backlog: Backlog,
+    backlog: Arc<Backlog>,
     selections: Selections,
     misses: Misses,
     /// The kernel can be told that a name is not missing any more.
@@ -238,11 +238,11 @@ impl MountedFs {
         cache.serve_opens(Arc::clone(&handles) as Arc<dyn cache::Openings>);
         let fs = Arc::new(Self {
             nodes: Nodes::default(),
+            backlog: Arc::clone(&cache.pages.backlog),
             cache,
             inodes: Arc::default(),
             handles,
             conflicts: Conflicts::default(),
-            backlog: Backlog::default(),
             selections: Selections::default(),
             misses: Misses::default(),
             expires_absences: AtomicBool::new(false),

@@ -42,6 +42,7 @@ pub use self::base::{PAGE, Stored};
 use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
 use self::locked::Locked;
 pub use self::unused::Unused;
+use super::backlog::Backlog;
 
 /// Far longer than a node that has begun anew waits for the mounts of before: one file that hangs is not to hold up all others.
 const LONGEST_SETTLING: Duration = Duration::from_secs(30);
@@ -109,6 +110,8 @@ pub struct Pages {
     unsettled: Mutex<HashSet<NodeId>>,
     /// Where the kernel cannot be told of names just now.
     pub locked: Locked,
+    /// What was written back as pages were dropped, and is not at its home yet.
+    pub(super) backlog: Arc<Backlog>,
 }
 
 /// An open through which a file is read to be kept.
@@ -443,7 +446,7 @@ impl Pages {
                 }
                 drop(files);
                 for (recall, leases, returns) in given_back {
-                    returns.give_back(recall, vec![(key.1, leases)]);
+                    self.backlog.give_back(key, recall, leases, &returns);
                 }
                 false
             }
