@@ -285,9 +285,9 @@ impl Peers {
         let again = patience.insists.is_some().then(|| ask.clone());
         let answered = self.submit(&door, &caller, ask, patience, patience.limit()).await;
         match again {
-            // Nothing was sent, so nothing is done twice.
+            // Nothing is done twice: it was not sent, or its turn came after the time that it was sent with.
             Some(ask)
-                if matches!(answered.result, Err(Errno::HostDown))
+                if matches!(answered.result, Err(Errno::HostDown | Errno::TimedOut))
                     && answered.finality == Finality::Final
                     && patience.insists().await =>
             {

@@ -248,6 +248,22 @@ list(futures.ThreadPoolExecutor(60).map(append, range(60)))
     assert_eq!(n1.run("stat -c %s /data/f* | uniq"), "1");
 }
 
+/// The home waits for a node that stands still, until that one's lease is over.
+#[test]
+fn calls_wait_for_a_home_that_gets_to_them_late() {
+    let cluster = Setup::nodes(3).mounted("timeo=2").up();
+    let n3 = cluster.node(3);
+    let job = Moving::begin(
+        &cluster,
+        "mkdir d ready; until test -e enough; do sleep 0.1; done; mkdir d/new",
+    );
+    n3.run("ls -l /mfs/n1/data/d /mfs/n1/data/d");
+    n3.stop();
+    let output = job.end();
+    assert!(output.status.success(), "{output:?}");
+    cluster.node(1).run("test -d /data/d/new");
+}
+
 #[test]
 fn input_that_has_ended_is_whole_although_the_way_is_cut_under_its_end() {
     let cluster = Setup::nodes(2).up();

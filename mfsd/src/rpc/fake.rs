@@ -72,6 +72,9 @@ pub(crate) const UNWATCHED: &[u8] = b"unwatched";
 /// Executing this name panics.
 pub(crate) const PANICS: &[u8] = b"panics";
 
+/// The disk of this name says ETIMEDOUT.
+pub(crate) const TIMES_OUT: &[u8] = b"times-out";
+
 /// Executing this name waits until [`FakeTree::let_slow_ones_go`].
 pub(crate) const SLOW: &[u8] = b"slow";
 
@@ -168,6 +171,7 @@ impl FakeTree {
     fn entry(&self, name: &Bytes, make: bool) -> Result<(Entry, FakeFile), Errno> {
         match &name[..] {
             PANICS => panic!("on purpose"),
+            TIMES_OUT => return Err(Errno::TimedOut),
             SLOW => self.wait_at_gate(),
             _ => {}
         }

@@ -215,6 +215,8 @@ impl<T: Tree> Dispatch<T> {
             catch_unwind(AssertUnwindSafe(|| self.tree.execute(caller, operation, opens)));
         failpoint::reach(Point::Applied, || name);
         match executed {
+            // A disk may say so. Clients would take it that nothing was done and ask again, and a second sync tells of no loss.
+            Ok(Err(Errno::TimedOut | Errno::HostDown)) => Err(Failure::File(Errno::Io)),
             Ok(result) => result.map_err(|errno| opens.failure(errno)),
             Err(panic) => {
                 tracing::error!(

@@ -25,7 +25,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Endpoint, Server, Uri};
 
-use super::fake::{FakeTree, PANICS, PATIENCE, SLOW};
+use super::fake::{FakeTree, PANICS, PATIENCE, SLOW, TIMES_OUT};
 use super::{FilesService, FilesSettings, Instance, Limits};
 use crate::peer::{Origin, Peer};
 
@@ -339,6 +339,13 @@ async fn a_panic_fails_its_request_alone() {
     let (mut client, _) = daemon.greeted(None).await;
     assert_eq!(client.call(lookup(PANICS)).await, Err(Failure::File(Errno::Io)));
     assert_eq!(client.call(lookup(FILE)).await, Err(Failure::File(Errno::NoEnt)));
+}
+
+#[tokio::test]
+async fn what_was_executed_never_looks_as_if_it_had_come_too_late() {
+    let daemon = daemon();
+    let (mut client, _) = daemon.greeted(None).await;
+    assert_eq!(client.call(lookup(TIMES_OUT)).await, Err(Failure::File(Errno::Io)));
 }
 
 #[tokio::test]
