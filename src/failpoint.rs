@@ -44,6 +44,8 @@ pub enum Point {
     Found,
     /// A mount is about to have the kernel drop pages.
     Drop,
+    /// A mount is about to have the kernel ask again for attributes, on a thread of its own.
+    Tell,
     /// A mount opens a file of its own to preload it, and is about to answer itself.
     Preload,
     /// A mount has taken a request for attributes; the operation is `Own` if one of its threads waits for those of a file.
@@ -139,7 +141,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -153,6 +155,7 @@ impl Point {
         Self::Recalled,
         Self::Found,
         Self::Drop,
+        Self::Tell,
         Self::Preload,
         Self::GetAttr,
         Self::LetGo,
@@ -180,6 +183,7 @@ impl fmt::Display for Point {
             Self::Recalled => "recalled",
             Self::Found => "found",
             Self::Drop => "drop",
+            Self::Tell => "tell",
             Self::Preload => "preload",
             Self::GetAttr => "getattr",
             Self::LetGo => "let-go",

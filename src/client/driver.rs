@@ -32,6 +32,13 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How long the end of a session may take to be said.
 const GOODBYE: Duration = Duration::from_secs(1);
 
+/// How long a greeting waits at most for what is being forgotten. That may need the connection itself, and a node that waits much
+/// longer ends the session, with its locks.
+const FORGETTING: Duration = Duration::from_secs(2);
+
+/// How often it is looked whether that is done.
+const FORGETTING_LOOK: Duration = Duration::from_millis(2);
+
 /// It looks around at least so often.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3_600);
 
@@ -77,6 +84,8 @@ pub(super) struct Driver {
     /// Until then the node may wait with changes for this client to greet: it does not know that what was
     /// remembered went with the connection.
     awaited_until: Option<Instant>,
+    /// From then on it is greeted, whatever is yet to be forgotten.
+    greet_by: Instant,
     /// Not before this is the bulk connection tried again.
     bulk_after: Instant,
     /// That this client has settled, until its locks are taken again, too: the node lets others have locks when it hears that.
@@ -125,6 +134,7 @@ impl Driver {
             told,
             last_use: now,
             awaited_until: None,
+            greet_by: now,
             bulk_after: now,
             settled: None,
         }
@@ -336,8 +346,12 @@ impl Driver {
         self.reach.dies_at(now).into_iter().for_each(&mut also);
         if self.control.is_none() {
             match self.reach.attempt_at(now, wanted) {
-                Some(at) if at <= now => self.connect(Lane::Control),
-                Some(at) => also(at),
+                Some(at) if now < at => also(at),
+                // A greeting gives back the leases on names and attributes.
+                Some(_) if now < self.greet_by && self.leases.is_forgetting() => {
+                    also(now + FORGETTING_LOOK);
+                }
+                Some(_) => self.connect(Lane::Control),
                 None => {}
             }
         } else if !wanted {
@@ -419,6 +433,7 @@ impl Driver {
             && let Some(term) = self.leases.end()
         {
             (self.awaited_until, self.settled) = (Some(now() + term), None);
+            self.greet_by = now() + FORGETTING;
         }
         self.step(Event::Down(lane));
     }

@@ -33,6 +33,9 @@ pub trait LeaseKeeper: Send + Sync {
     /// The connection is gone: nothing may be used any more.
     fn lost(&self, node: NodeId);
 
+    /// Whether names or attributes that were lost or asked back may be in use still, as by a kernel that is being told.
+    fn is_forgetting(&self, node: NodeId) -> bool;
+
     /// Whether anything is held, so that the term is worth renewing.
     fn is_holding(&self, node: NodeId) -> bool;
 
@@ -224,6 +227,11 @@ impl NodeLeases {
             return lease;
         }
         std::future::pending().await
+    }
+
+    /// See [`LeaseKeeper::is_forgetting`].
+    pub(super) fn is_forgetting(&self) -> bool {
+        self.keeper.as_ref().is_some_and(|keeper| keeper.0.is_forgetting(self.node))
     }
 
     /// Whether there is something to renew.

@@ -114,3 +114,23 @@ print('begun', flush=True); input(); m[:] = b'x' * len(m)";
         assert_eq!(n2.run("tail -c 4 /mfs/n3/data/f"), "xxxx");
     });
 }
+
+/// With many files the kernel takes as long to be told as it is made to here.
+#[test]
+fn after_a_cut_a_change_waits_until_the_kernel_has_forgotten_attributes() {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    n2.run("install -m 644 /dev/null /data/f");
+    n3.run("stat /mfs/n2/data/f");
+    let slowly = ["tell=lag"; 8].join(",");
+    n1.run(&format!("umount /mfs && MFS_FAIL={slowly} mount -t mfs mfs /mfs"));
+    let program = "import os
+f = os.open('/mfs/n2/data/f', os.O_PATH); os.fstat(f); print('begun', flush=True); input()
+print(oct(os.fstat(f).st_mode))";
+    let mode = n1.run_paused(program, &[], || {
+        cut(n1);
+        n3.run("chmod 600 /mfs/n2/data/f");
+    });
+    assert_eq!(mode, "0o100600");
+    n1.run("grep -q 'fail point tell' /run/mfs/mfs-fuse.log");
+}

@@ -22,6 +22,7 @@ struct Memory {
     holder: Mutex<Holder>,
     /// How often what was remembered was to be forgotten.
     lost: Mutex<usize>,
+    is_forgetting: Mutex<bool>,
     trusts_root: Mutex<Option<bool>>,
 }
 
@@ -48,6 +49,10 @@ impl LeaseKeeper for Memory {
     fn lost(&self, _: NodeId) {
         self.holder.lock().forget();
         *self.lost.lock() += 1;
+    }
+
+    fn is_forgetting(&self, _: NodeId) -> bool {
+        *self.is_forgetting.lock()
     }
 
     fn is_holding(&self, _: NodeId) -> bool {
@@ -211,4 +216,20 @@ async fn an_idle_connection_ends_although_leases_are_held() {
     world.eventually(|world| *world.memory.lost.lock() == 1).await;
     assert!(!world.holds());
     assert_eq!(*world.node.dialled.lock(), before, "and it is not made again for them");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_greeting_waits_for_what_is_being_forgotten_but_not_for_ever() {
+    for (is_stuck, millis) in [(false, 10), (true, 1_010)] {
+        let world = World::new();
+        world.hold().await;
+        let before = *world.node.dialled.lock();
+        *world.memory.is_forgetting.lock() = true;
+        world.node.cut();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(*world.node.dialled.lock(), before);
+        *world.memory.is_forgetting.lock() = is_stuck;
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        assert!(*world.node.dialled.lock() > before, "{is_stuck}");
+    }
 }

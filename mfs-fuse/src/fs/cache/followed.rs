@@ -40,6 +40,11 @@ impl Followed {
         self.until.insert(directory, now + OVER);
     }
 
+    /// Whether any name may still be followed.
+    pub(super) fn is_any(&self, now: Duration) -> bool {
+        self.until.values().any(|until| *until > now)
+    }
+
     /// For how long the name of a directory may still be followed.
     pub(super) fn left(&self, now: Duration, directory: InodeNo) -> Option<Duration> {
         let left = self.until.get(&directory)?.saturating_sub(now);

@@ -7,6 +7,7 @@
 //! until it has it (`PageCache::ask_again`). Of one that it has, what is answered while it is being told does no harm: the
 //! kernel does not take the answer to a question of before (fs/fuse/inode.c, `attr_version`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -78,6 +79,17 @@ impl Lent {
 // === impl NodeCache ===
 
 impl NodeCache {
+    /// Has the kernel ask again for the attributes of these files. Does not wait.
+    pub(super) fn take_back(&self, numbers: Vec<InodeNo>) {
+        let telling = Arc::clone(&self.telling);
+        self.kernel.ask_again(numbers, move || drop(telling));
+    }
+
+    /// Whether the kernel may still use attributes that were taken back, or follow a name unasked.
+    pub(super) fn is_forgetting(&self, now: Duration) -> bool {
+        Arc::strong_count(&self.telling) > 1 || self.inner.lock().followed.is_any(now)
+    }
+
     /// The kernel reads a file other than from the pages that it keeps, or may have.
     pub(in crate::fs) fn note_read(&self, file: InodeNo) {
         if let Some(loan) = self.inner.lock().lent.files.get_mut(&file) {

@@ -329,8 +329,9 @@ impl LeaseKeeper for Cache {
             give_back_places(recall.id, returns, followed);
         }
         let numbers = lent.iter_mut().flat_map(|(_, numbers)| std::mem::take(numbers)).collect();
-        let id = recall.id;
+        let (id, telling) = (recall.id, Arc::clone(&self.node(node).telling));
         self.pages.forget(numbers, named, self.node(node).on_expiry(), move || {
+            drop(telling);
             let Some(returns) = returns else { return };
             returns.give_back(id, lent.iter().map(|(ino, _)| (*ino, Leases::ATTRIBUTES)).collect());
         });
@@ -342,6 +343,10 @@ impl LeaseKeeper for Cache {
         self.node(node).lost();
         tokio::spawn(self.behind.lost(node));
         self.pages.lost(node);
+    }
+
+    fn is_forgetting(&self, node: NodeId) -> bool {
+        self.node(node).is_forgetting(since_boot())
     }
 
     fn is_holding(&self, node: NodeId) -> bool {

@@ -57,6 +57,8 @@ pub struct NodeCache {
     pub(in crate::fs) window: Window,
     /// The kernel, which is told what it may not believe any more.
     pub(super) kernel: Arc<Pages>,
+    /// Shared by each thread that is telling it so.
+    pub(super) telling: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -66,7 +68,7 @@ pub(super) struct Inner {
     pub(super) lent: Lent,
     pub(super) names: Names,
     pub(super) absences: Absences,
-    followed: Followed,
+    pub(super) followed: Followed,
     pub(super) trusts_root: bool,
     /// Whether leases of attributes come with those of places.
     places: bool,
@@ -146,7 +148,7 @@ impl NodeCache {
             }
             (inner.lent.take_all(), is_other)
         });
-        self.kernel.ask_again(lent, || {});
+        self.take_back(lent);
         self.granting.store(true, Relaxed);
         self.features.store(session.features, Relaxed);
         is_other
@@ -172,7 +174,7 @@ impl NodeCache {
             }
             (lapsed, if lapsed { inner.lent.take_all() } else { Vec::new() })
         });
-        self.kernel.ask_again(lent, || {});
+        self.take_back(lent);
         lapsed
     }
 
@@ -183,7 +185,7 @@ impl NodeCache {
             let mut inner = self.inner.lock();
             if inner.holder.is_valid(now) { Vec::new() } else { inner.lent.take_all() }
         };
-        self.kernel.ask_again(lent, || {});
+        self.take_back(lent);
     }
 
     /// Whether an answer to a request of `stamp` has granted the lease to keep back what is written to a file.
@@ -245,7 +247,7 @@ impl NodeCache {
             inner.memory.clear();
             inner.lent.take_all()
         });
-        self.kernel.ask_again(lent, || {});
+        self.take_back(lent);
     }
 
     pub(super) fn is_holding(&self) -> bool {
@@ -314,7 +316,7 @@ impl NodeCache {
                 is_any = true;
             }
         });
-        self.kernel.ask_again(lent, || {});
+        self.take_back(lent);
         is_any
     }
 

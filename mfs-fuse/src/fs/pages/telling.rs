@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mfs::failpoint::{self, Point};
 use mfs::types::{FileName, InodeNo};
 use rustix::fs::Advice;
 
@@ -55,6 +56,7 @@ impl Pages {
     /// Has the kernel ask for attributes again, also for those that it was just answered with and has yet to take in. What
     /// takes too long goes on by itself.
     fn insist(self: &Arc<Self>, numbers: Vec<InodeNo>) {
+        failpoint::reach(Point::Tell, || "");
         let late = self.insist_for(LONGEST_WAIT, numbers);
         if !late.is_empty() {
             let pages = Arc::clone(self);
