@@ -429,6 +429,11 @@ mod tests {
         assert_eq!(nameless().unwrap_err().kind(), io::ErrorKind::NotFound);
         detach(dir.path());
         mount.wait().unwrap();
-        assert!(nameless().is_ok(), "that the mount is gone is nothing to warn of");
+        // Linux 6.18 says what it says of a name that it does not know; later ones refuse the notice.
+        let told = nameless().map_err(|error| error.kind());
+        assert!(
+            matches!(told, Ok(()) | Err(io::ErrorKind::NotFound)),
+            "nothing to warn of: {told:?}"
+        );
     }
 }
