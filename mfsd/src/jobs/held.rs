@@ -139,7 +139,7 @@ impl Guest {
             let bytes = images.bytes()?;
             let frozen = JobFrozen::of_images(bytes, self.init.streams);
             let flows = self.flows();
-            anyhow::Ok(self.hosting.completed(JobFrozen { unread, flows, ..frozen }))
+            anyhow::Ok(self.hosting.completed(JobFrozen { unread, flows, ..frozen }).await)
         };
         match frozen.await {
             Ok(frozen) => {

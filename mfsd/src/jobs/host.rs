@@ -547,7 +547,7 @@ impl Guest {
                 self.jobs.offers.put(order.token, order.target, Arc::new(images));
                 self.stage = Stage::Frozen { order, before, _locks: locks, _memory: memory };
                 let flows = self.flows();
-                let frozen = self.hosting.completed(JobFrozen { unread, flows, ..frozen });
+                let frozen = self.hosting.completed(JobFrozen { unread, flows, ..frozen }).await;
                 self.outputs.send(Output::Frozen(frozen.told(order.token))).await?;
             }
             Ok(_) => before.run_on(self.first),

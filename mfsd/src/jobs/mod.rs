@@ -505,12 +505,13 @@ impl Hosting {
     }
 
     /// Adds what goes along with its images: what it has used, and how often it has moved, wherever it ran.
-    fn completed(&self, frozen: JobFrozen) -> JobFrozen {
+    async fn completed(&self, frozen: JobFrozen) -> JobFrozen {
         let Some(job) = self.jobs.inner.lock().hosted.get(&self.number).cloned() else {
             return frozen;
         };
         let migrations = job.brought.map_or(0, |brought| brought.migrations);
-        JobFrozen { cpu_us: job.used().cpu_us, migrations, ..frozen }
+        let used = tokio::task::spawn_blocking(move || job.used()).await.unwrap_or_default();
+        JobFrozen { cpu_us: used.cpu_us, migrations, ..frozen }
     }
 
     /// Images of it are being made, or not any more.

@@ -1,4 +1,7 @@
 //! The processes of a job, as /proc shows them (proc(5)).
+//!
+//! `stat` is locked while execve(2) closes the files of a process (fs/exec.c, `exec_update_lock`), which may wait for this daemon. So only
+//! [`used`] reads it, and not on a thread of the runtime.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -53,19 +56,25 @@ pub(super) struct Used {
     pub(super) memory: u64,
 }
 
-/// What a job uses.
+/// What a job uses. May wait for one of its processes.
 pub(super) fn used(first: u32) -> Used {
-    let page = rustix::param::page_size() as u64;
     let tick = 1_000_000 / rustix::param::clock_ticks_per_second().max(1);
     let mut used = Used::default();
     for process in of(first) {
         let stat = mfs::procfs::read(format!("/proc/{process}/stat")).unwrap_or_default();
         used.cpu_us += ticks(&stat).unwrap_or(0).saturating_mul(tick);
-        let statm = mfs::procfs::read(format!("/proc/{process}/statm")).unwrap_or_default();
-        let resident = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
-        used.memory += resident.unwrap_or(0).saturating_mul(page);
+        used.memory += resident(process);
     }
     used
+}
+
+/// [`Used::memory`] alone.
+pub(super) fn memory(first: u32) -> u64 {
+    of(first).into_iter().map(resident).sum()
+}
+
+fn resident(process: u32) -> u64 {
+    size(&status(process), "VmRSS:")
 }
 
 /// Memory that images of a job hold, about, bytes: what each process has for itself, also where it is swapped out, and what
@@ -73,17 +82,27 @@ pub(super) fn used(first: u32) -> Used {
 pub(super) fn memory_to_image(first: u32) -> u64 {
     let (mut own, mut shared) = (0_u64, 0);
     for process in of(first) {
-        let status = mfs::procfs::read(format!("/proc/{process}/status")).unwrap_or_default();
+        let status = status(process);
         own = own.saturating_add(size(&status, "RssAnon:") + size(&status, "VmSwap:"));
         shared = size(&status, "RssShmem:").max(shared);
     }
     own.saturating_add(shared)
 }
 
-/// A size in `/proc/PID/status`, bytes; 0 where it is not told.
+/// `/proc/PID/status`; empty if the process has ended.
+fn status(process: u32) -> String {
+    mfs::procfs::read(format!("/proc/{process}/status")).unwrap_or_default()
+}
+
+/// What that says after a name. No process can forge a line: the kernel escapes the ends of lines in its name.
+fn field<'s>(status: &'s str, name: &str) -> Option<&'s str> {
+    status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+}
+
+/// A size there, bytes; 0 where it is not told.
 fn size(status: &str, name: &str) -> u64 {
-    let told = status.lines().find_map(|line| line.strip_prefix(name));
-    let kibibytes = told.and_then(|told| told.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    let kibibytes =
+        field(status, name).and_then(|told| told.strip_suffix(" kB")?.parse::<u64>().ok());
     kibibytes.unwrap_or(0) << 10
 }
 
@@ -98,8 +117,7 @@ pub(super) fn lineage(process: u32) -> impl Iterator<Item = u32> {
     /// A loop through a number that was used again must end.
     const MOST: usize = 1_024;
     let parent = |process: &u32| {
-        let stat = mfs::procfs::read(format!("/proc/{process}/stat")).ok()?;
-        let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?;
+        let parent = field(&status(*process), "PPid:")?.parse().ok()?;
         if parent == 0 { None } else { Some(parent) }
     };
     std::iter::successors(Some(process), parent).take(MOST)
@@ -113,18 +131,13 @@ pub(super) fn namespace(process: u32) -> Option<u64> {
 
 /// The number that a process has in its own namespace.
 pub(super) fn inner_number(process: u32) -> Option<u32> {
-    let status = mfs::procfs::read(format!("/proc/{process}/status")).ok()?;
-    let numbers = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
-    numbers.split_whitespace().last()?.parse().ok()
+    field(&status(process), "NSpid:")?.split_whitespace().last()?.parse().ok()
 }
 
 /// Those that are stopped by a signal.
 pub(super) fn stopped(first: u32) -> Vec<u32> {
     let mut all = of(first);
-    all.retain(|process| {
-        let stat = mfs::procfs::read(format!("/proc/{process}/stat")).unwrap_or_default();
-        state(&stat) == Some('T')
-    });
+    all.retain(|process| field(&status(*process), "State:").is_some_and(|it| it.starts_with('T')));
     all
 }
 
@@ -183,11 +196,6 @@ fn signal(process: u32, signal: Signal) {
     }
 }
 
-/// The state in `/proc/PID/stat`: behind the name, which may hold anything.
-fn state(stat: &str) -> Option<char> {
-    stat.rsplit_once(") ")?.1.chars().next()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -201,12 +209,17 @@ mod tests {
         }
         assert_eq!(of(child.id())[0], child.id());
         assert!(stopped(child.id()).is_empty());
+        let sleeper = of(child.id())[1];
+        assert!(lineage(sleeper).take(3).eq([sleeper, child.id(), std::process::id()]));
+        signal(sleeper, Signal::STOP);
+        while stopped(child.id()) != [sleeper] {
+            std::thread::yield_now();
+        }
         for process in of(child.id()) {
             signal(process, Signal::KILL);
         }
         child.wait().unwrap();
-        assert_eq!(state("17 (a ) b) T 1 2"), Some('T'));
-        assert_eq!(state(""), None);
+        assert!(memory(std::process::id()) > 0);
         assert!(used(std::process::id()).memory > 0);
         assert!(memory_to_image(std::process::id()) > 0);
         assert_eq!(size("VmRSS:\t   12 kB\nRssAnon:\t    3 kB\n", "RssAnon:"), 3 << 10);

@@ -48,5 +48,5 @@ impl Answered {
 
 /// Whether the memory of a job is worth it.
 pub(super) fn is_large(first: u32) -> bool {
-    processes::used(first).memory >= LARGE
+    processes::memory(first) >= LARGE
 }
