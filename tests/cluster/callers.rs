@@ -68,6 +68,35 @@ subprocess.run(['echo', 'started'], close_fds=False)";
     assert_eq!(said, "started");
 }
 
+/// The same lock, of an ancestor. A descriptor leaves the table of its process before it is closed.
+#[test]
+fn a_selection_is_found_while_who_has_made_it_waits_in_execve() {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("there is /proc");
+    let version: Vec<u32> = release.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
+    if version[..] < [6, 9][..] {
+        return eprintln!("NOT RUN: before Linux 6.9 only /proc/PID/stat tells processes apart");
+    }
+    let cluster = Setup::nodes(2).mounted("hard").up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    let program = "import fcntl, os, time
+def until(is_so):
+    while not is_so(): time.sleep(0.01)
+parent = os.getpid(); os.setxattr('/mfs', 'system.mfs.selected', b'%d n2' % parent)
+log = os.open('/mfs/n2/data/log', os.O_WRONLY | os.O_CREAT | os.O_APPEND); fcntl.lockf(log, fcntl.LOCK_EX)
+print('begun', flush=True); until(lambda: os.path.exists('/data/go'))
+if os.fork(): os.execvp('head', ['head', '-n1'])
+until(lambda: not os.path.lexists(f'/proc/{parent}/fd/{log}'))
+os.mkdir('/data/' + os.readlink('/mfs/selected'))";
+    let mut found = false;
+    n1.run_paused(program, &[], || {
+        n2.stop();
+        let wait = "mkdir /data/go; timeout 60 sh -c 'until [ -d /data/n2 ]; do sleep 0.05; done'";
+        found = n1.try_run(wait).status.success();
+        n2.start();
+    });
+    assert!(found);
+}
+
 /// mmap(2) waits for pages that are being read ahead, while `/proc/PID/cmdline` is locked.
 #[test]
 fn in_a_container_a_file_is_mapped_while_it_is_read_ahead() {

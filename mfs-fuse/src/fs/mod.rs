@@ -72,6 +72,7 @@ mod signals;
 mod statuses;
 mod stretches;
 mod syncing;
+mod threads;
 mod told;
 pub mod traffic;
 pub mod turns;
@@ -207,7 +208,7 @@ impl Place {
 // === impl Request ===
 
 impl Request {
-    /// Reads the asker's groups, umask and capabilities.
+    /// Reads the asker's groups and capabilities.
     pub fn of(asker: Asker) -> Self {
         Self { asker, caller: asker.caller() }
     }

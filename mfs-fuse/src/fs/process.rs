@@ -1,24 +1,26 @@
 //! The process behind a request, as `/proc` shows it while the request is unanswered.
 //!
-//! Nothing it says is cached and nothing is read after the reply: the kernel holds the asking thread in its
-//! system call until then, so what its files say cannot belong to another process of the same number.
+//! Nothing is read after the reply: the kernel holds the asking thread in its system call until then, so what its files say cannot
+//! belong to another process of the same number. Nothing that gives rights is kept for the next request (`Lasting`).
 //!
 //! For READ, WRITE and FLUSH only `status` may be read. `stat`, `syscall` and `ns` can take the lock under which execve(2) closes
 //! files (fs/exec.c, `exec_update_lock`), and `cmdline` that under which mmap(2) waits for pages.
 
 use std::fs;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use mfs::procfs;
 use mfs::types::op::{LockFamily, LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
+use rustix::process::Pid;
 
 use super::call_line::{is_of_worker, names_a_path, opens_what_is_there, system_call};
 use super::signals::Signals;
 use super::statuses::Statuses;
+use super::threads::{Thread, Threads, has_serials, serial_of};
 use super::{compat, job};
 
 /// Who asks, as the kernel's request says: identity and thread id.
@@ -32,21 +34,21 @@ pub struct Asker {
     pub tid: u32,
 }
 
-/// A process by its number and the moment it started, so that a number used again is another process.
+/// A process by its number and a mark, so that a number used again is another process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ProcessId {
     /// Process id.
     pub pid: u32,
-    /// Field 22 of `/proc/PID/stat`, clock ticks since boot.
-    pub started: u64,
+    /// What the kernel calls it for good; before Linux 6.9 the moment it started.
+    mark: u64,
 }
 
 /// The parts of `/proc/TID/status` that matter to a file system.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Status {
     tgid: u32,
+    parent: u32,
     groups: Vec<u32>,
-    umask: u32,
     effective: u64,
     /// The real user id.
     real: u32,
@@ -56,6 +58,23 @@ struct Status {
     depth: usize,
     signals: Signals,
 }
+
+/// What is kept of a thread for as long as it lives.
+#[derive(Debug)]
+struct Lasting {
+    /// It has a pid namespace of its own; no thread ever leaves that (pid_namespaces(7)).
+    is_apart: bool,
+    /// The number of that namespace, once it was asked for.
+    namespace: OnceLock<u64>,
+    /// Its supplementary groups when it was first met, if it had none but root's.
+    no_groups: Option<Vec<u32>>,
+}
+
+/// Who has these is let do nothing more or less for his groups (fs/namei.c, `generic_permission`; fs/attr.c).
+const ABOVE_GROUPS: Capabilities = Capabilities::DAC_OVERRIDE
+    .union(Capabilities::CHOWN)
+    .union(Capabilities::FOWNER)
+    .union(Capabilities::FSETID);
 
 /// Where the capabilities of capabilities(7) stand in `CapEff`, and what they are here.
 const CAPABILITY_BITS: [(u32, Capabilities); 11] = [
@@ -77,6 +96,9 @@ const CAPABILITY_BITS: [(u32, Capabilities); 11] = [
 /// (`default_permissions`).
 const LENT: Capabilities =
     Capabilities::DAC_READ_SEARCH.union(Capabilities::FOWNER).union(Capabilities::SYS_ADMIN);
+
+/// That of callers who make no file: the usual one, which a thread that serves files has already.
+pub(super) const USUAL_UMASK: u32 = 0o022;
 
 /// How often it is looked at once whether a thread that has asked sleeps already: it takes a microsecond, unless another
 /// thread has its processor.
@@ -128,7 +150,7 @@ impl Asker {
         Self { uid: caller.uid, gid: caller.gid, tid: 0 }
     }
 
-    /// The caller with its groups, umask and file capabilities, read now.
+    /// The caller with its groups and file capabilities, read now. The umask comes with the requests that need one.
     ///
     /// A process outside our pid namespace cannot be looked at: it is served with the identity that the
     /// kernel vouches for, without supplementary groups.
@@ -138,16 +160,19 @@ impl Asker {
             gid: self.gid,
             groups: Default::default(),
             pid: self.tid,
-            umask: 0,
+            umask: USUAL_UMASK,
             capabilities: if self.uid == 0 { Capabilities::all() } else { Capabilities::empty() },
         };
+        if let Some(root) = self.plain_root(&identity) {
+            return root;
+        }
         let Some(status) = self.status() else { return identity };
         // Root in the name of a job's user, as whoever images and restores the job: no more than the user.
         if self.uid == 0
             && (status.real != 0 || status.depth > 1)
             && let Some(user) = job::user_of(status.tgid)
         {
-            let (pid, umask) = (status.tgid, status.umask);
+            let (pid, umask) = (status.tgid, USUAL_UMASK);
             let capabilities = Capabilities::empty();
             return Caller { pid, umask, capabilities, ..user };
         }
@@ -158,7 +183,6 @@ impl Asker {
         Caller {
             groups: status.groups.iter().copied().take(Caller::MAX_GROUPS).collect(),
             pid: status.tgid,
-            umask: status.umask,
             capabilities: if status.effective != 0 && self.in_our_user_namespace() {
                 file_capabilities(status.effective) | lent
             } else {
@@ -166,6 +190,19 @@ impl Asker {
             },
             ..identity
         }
+    }
+
+    /// The caller, if it is the root of this machine with its privileges: that is found out without `status`.
+    fn plain_root(self, identity: &Caller) -> Option<Caller> {
+        if (self.uid, self.gid) != (0, 0) {
+            return None;
+        }
+        let Thread { pid, real: 0, fsuid: 0, lasting } = self.thread()? else { return None };
+        let groups = lasting.no_groups.as_deref().filter(|_| !lasting.is_apart)?.into();
+        let sets = rustix::thread::capabilities(Some(Pid::from_raw(self.tid.try_into().ok()?)?));
+        let capabilities = file_capabilities(sets.ok()?.effective.bits());
+        let is_privileged = capabilities.contains(ABOVE_GROUPS) && self.in_our_user_namespace();
+        is_privileged.then_some(Caller { groups, pid, capabilities, ..*identity })
     }
 
     /// Its process, and its signals; `None` if it cannot be seen.
@@ -197,18 +234,24 @@ impl Asker {
 
     /// Whether the process lives in a pid namespace of its own, as those of a job do.
     pub fn is_apart(self) -> bool {
-        self.status().is_some_and(|status| status.depth > 1)
+        match self.thread() {
+            Some(thread) => thread.lasting.is_apart,
+            None => self.status().is_some_and(|status| status.depth > 1),
+        }
     }
 
     /// The process of the thread, by its number; 0 if it cannot be seen.
     pub fn pid(self) -> u32 {
-        self.status().map_or(0, |status| status.tgid)
+        self.thread().map(|thread| thread.pid).or_else(|| Some(self.status()?.tgid)).unwrap_or(0)
     }
 
     /// The number of its pid namespace.
     fn namespace(self) -> Option<u64> {
         static LINKS: Statuses = Statuses::new("ns/pid");
-        if self.tid == 0 { None } else { namespace(&LINKS.read_link(self.tid)?) }
+        let read = || if self.tid == 0 { None } else { namespace(&LINKS.read_link(self.tid)?) };
+        let Some(Thread { lasting, .. }) = self.thread() else { return read() };
+        let number = lasting.namespace.get().copied().or_else(read)?;
+        Some(*lasting.namespace.get_or_init(|| number))
     }
 
     /// Whether the thread is in rename(2). `false` also where it cannot be read.
@@ -328,6 +371,15 @@ impl Asker {
         ProcessId::of(self.status()?.tgid)
     }
 
+    fn thread(self) -> Option<Thread<Lasting>> {
+        static THREADS: Threads<Lasting> = Threads::new();
+        THREADS.find(self.tid, || {
+            let Status { depth, groups, .. } = self.status()?;
+            let no_groups = Some(groups).filter(|groups| groups.iter().all(|gid| *gid == 0));
+            Some(Lasting { is_apart: depth > 1, namespace: OnceLock::new(), no_groups })
+        })
+    }
+
     fn status(self) -> Option<Status> {
         if self.tid == 0 {
             return None;
@@ -350,13 +402,15 @@ impl Asker {
 impl ProcessId {
     /// The process that has this number now.
     pub fn of(pid: u32) -> Option<Self> {
-        Some(Self { pid, started: stat_of(pid)?.1 })
+        let mark = if has_serials() { serial_of(pid) } else { start_of(pid) }?;
+        Some(Self { pid, mark })
     }
 
-    /// The process and its ancestors, the nearest first.
+    /// The process and its ancestors, the nearest first. Those may be in execve(2), waiting for this mount.
     pub fn lineage(self) -> impl Iterator<Item = Self> {
         std::iter::successors(Some(self), |process| {
-            let (parent, _) = stat_of(process.pid)?;
+            let parent =
+                Status::parse(&fs::read(format!("/proc/{}/status", process.pid)).ok()?)?.parent;
             if parent == 0 { None } else { Self::of(parent) }
         })
         .take(MAX_ANCESTORS)
@@ -382,16 +436,15 @@ impl Status {
             let mask = || u64::from_str_radix(value(), 16).ok();
             match &line[..end] {
                 b"Tgid" => status.tgid = value().parse().ok()?,
+                b"PPid" => status.parent = value().parse().ok()?,
                 b"Groups" => {
                     status.groups = words().filter_map(|group| group.parse().ok()).collect()
                 }
-                b"Umask" => status.umask = u32::from_str_radix(value(), 8).ok()?,
                 b"Uid" => {
                     let id = |at| words().nth(at).and_then(|id| id.parse().ok()).unwrap_or(0);
                     (status.real, status.fsuid) = (id(0), id(3));
                 }
                 b"NSpid" => status.depth = words().count(),
-                b"CapEff" => status.effective = mask()?,
                 b"State" => {
                     status.signals.is_over = value().starts_with('Z');
                     status.signals.is_stopped = value().starts_with('T');
@@ -401,6 +454,10 @@ impl Status {
                 b"SigBlk" => status.signals.blocked = mask()?,
                 b"SigIgn" => status.signals.ignored = mask()?,
                 b"SigCgt" => status.signals.caught = mask()?,
+                b"CapEff" => {
+                    status.effective = mask()?;
+                    break; // the last of these (fs/proc/array.c, `proc_pid_status`)
+                }
                 _ => {}
             }
         }
@@ -428,13 +485,11 @@ fn file_capabilities(effective: u64) -> Capabilities {
         .collect()
 }
 
-/// Parent and start time of a process (proc_pid_stat(5)).
-fn stat_of(pid: u32) -> Option<(u32, u64)> {
+/// When a process started, in clock ticks since boot (proc_pid_stat(5)).
+fn start_of(pid: u32) -> Option<u64> {
     let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
     // The second field is the name in parentheses, which may itself hold parentheses and spaces.
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let parent = fields.nth(1)?.parse().ok()?;
-    Some((parent, fields.nth(17)?.parse().ok()?))
+    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -454,6 +509,42 @@ mod tests {
         let groups = rustix::process::getgroups().unwrap();
         let groups: Vec<u32> = groups.into_iter().map(|g| g.as_raw()).collect();
         assert_eq!(caller.groups.as_slice(), groups);
+    }
+
+    #[test]
+    fn root_has_the_privileges_that_it_has_now_and_without_them_its_groups() {
+        let look = || {
+            rustix::thread::set_thread_groups(&[]).expect("needs root: run it by scripts/test");
+            assert!(me().caller().capabilities.contains(ABOVE_GROUPS));
+            rustix::thread::set_thread_groups(&[rustix::process::Gid::from_raw(7)]).unwrap();
+            let mut sets = rustix::thread::capabilities(None).unwrap();
+            sets.effective -= rustix::thread::CapabilitySet::DAC_OVERRIDE;
+            rustix::thread::set_capabilities(None, sets).unwrap();
+            me().caller()
+        };
+        let lesser = std::thread::spawn(look).join().unwrap();
+        assert_eq!((&lesser.groups[..], lesser.pid), (&[7][..], std::process::id()));
+        assert_eq!(ABOVE_GROUPS - lesser.capabilities, Capabilities::DAC_OVERRIDE);
+    }
+
+    #[test]
+    fn root_that_enters_a_user_namespace_loses_its_privileges() {
+        use std::io::{Read, Write};
+        use std::process::{Command, Stdio};
+        let lines = "echo; read go; exec unshare --map-root-user sh -c 'echo; read end'";
+        let mut shell = Command::new("setpriv");
+        shell.args(["--clear-groups", "sh", "-c", lines]);
+        let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let asker = Asker { uid: 0, gid: 0, tid: child.id() };
+        let [before, after] = [(); 2].map(|()| {
+            child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            let capabilities = asker.caller().capabilities;
+            child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+            capabilities
+        });
+        child.wait().unwrap();
+        assert!(before.contains(ABOVE_GROUPS), "needs root: run it by scripts/test");
+        assert_eq!(after, Capabilities::empty());
     }
 
     #[test]
@@ -478,14 +569,16 @@ mod tests {
         assert_eq!(lineage[0], me);
         assert!(lineage.len() > 1, "a test has a parent");
         assert!(me.owner().is_some());
+        assert!(start_of(lineage[1].pid).unwrap() <= start_of(me.pid).unwrap());
+        assert_eq!(ProcessId::of(u32::MAX), None);
     }
 
     #[test]
-    fn groups_umask_and_signals_are_read() {
+    fn groups_and_signals_are_read() {
         let text = "Umask:\t0022\nState:\tZ (zombie)\nTgid:\t1\nGroups:\t4 5 \nSigPnd:\t1\nShdPnd:\t2\n\
                     SigBlk:\t3\nSigIgn:\t4\nSigCgt:\t5\n";
-        let Status { groups, umask, signals, .. } = Status::parse(text.as_bytes()).unwrap();
-        assert_eq!((groups, umask), (vec![4, 5], 0o22));
+        let Status { groups, signals, .. } = Status::parse(text.as_bytes()).unwrap();
+        assert_eq!(groups, [4, 5]);
         let all = Signals {
             own: 1,
             shared: 2,

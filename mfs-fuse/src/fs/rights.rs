@@ -6,7 +6,7 @@
 use mfs::types::{Attr, Caller, Capabilities, FileKind, Xattrs};
 
 use super::acl;
-use super::process::Asker;
+use super::process::{Asker, USUAL_UMASK};
 
 /// Whether the asker may read a file, or run it, for what its mode says alone: without its groups, which would have
 /// to be looked up, and without privileges. What else is in the way the kernel has found out before it asks.
@@ -15,10 +15,9 @@ pub(super) fn is_allowed(attr: &Attr, asker: Asker, runs: bool) -> bool {
     attr.mode & all == all || (asker.uid == attr.uid && attr.mode & own != 0)
 }
 
-/// The opener of a file that [`is_allowed`] for it. The file is there, so its umask does not matter: it is the usual one,
-/// which a thread that serves files has already.
+/// The opener of a file that [`is_allowed`] for it.
 pub(super) fn plain_caller(asker: Asker) -> Caller {
-    Caller { pid: asker.tid, umask: 0o022, ..Caller::user(asker.uid, asker.gid, &[]) }
+    Caller { pid: asker.tid, umask: USUAL_UMASK, ..Caller::user(asker.uid, asker.gid, &[]) }
 }
 
 /// Whether a caller may read a file, or run or search it, for his groups, its access control list or root's privileges

@@ -70,7 +70,8 @@ impl Process {
     pub(super) fn named(&self, names: &[&str]) -> Vec<Self> {
         let namespace = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
         let Some(own) = namespace(self.id()) else { return Vec::new() };
-        let is_one = |pid: &i32| namespace(*pid).as_ref() == Some(&own) && is_named(*pid, names);
+        // The name first: the link of a process is locked while execve(2) closes its files, which may wait for a stopped node.
+        let is_one = |pid: &i32| is_named(*pid, names) && namespace(*pid).as_ref() == Some(&own);
         // Asked again once it is held: the id may have gone to another process in between.
         let held = every_id().filter(is_one).filter_map(Self::open);
         held.filter(|process| is_one(&process.id())).collect()
