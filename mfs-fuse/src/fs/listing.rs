@@ -254,6 +254,7 @@ impl MountedFs {
         after: u64,
         listed: &mut Listed,
     ) -> Result<(), Errno> {
+        open.meet(asker);
         let coming = match listed.coming.take().filter(|coming| coming.after == after) {
             Some(coming) => coming.answer.await.ok(),
             None => None,

@@ -24,6 +24,7 @@ use super::handle_map::{Fh, Listed};
 use super::home_open::HomeOpen;
 use super::pages::Kept;
 use super::process::Asker;
+use super::rights::plain_caller;
 use super::told::Told;
 use super::traffic::UserJob;
 
@@ -99,7 +100,10 @@ pub struct OpenedHere {
     pub keeps_atime: bool,
     /// Of a file: that its opener was let open it before.
     proven: Option<Proven>,
+    /// Found out while he waits for an answer: later his thread may be another's.
     caller: OnceLock<Caller>,
+    /// In its place until then: the mode has let him open it without groups and privileges.
+    plain: Caller,
     pub(super) told: Told,
 }
 
@@ -108,8 +112,8 @@ pub struct OpenedHere {
 impl OpenedHere {
     /// Opened just now.
     pub fn new(file: FileId, asker: Asker, attr: Option<Attr>) -> Self {
-        let (caller, told) = (OnceLock::new(), Told::default());
-        Self { file, asker, attr, keeps_atime: false, proven: None, caller, told }
+        let (caller, plain, told) = (OnceLock::new(), plain_caller(asker), Told::default());
+        Self { file, asker, attr, keeps_atime: false, proven: None, caller, plain, told }
     }
 
     /// The same for this caller, who need not be asked for.
@@ -315,6 +319,15 @@ impl OpenFile {
         }
     }
 
+    /// A thread waits for what is read through it. If that is of its opener, his groups and privileges count from now on.
+    pub fn meet(&self, asker: Asker) {
+        if let Opener::Here(here) = &self.opener
+            && (asker.uid, asker.gid) == (here.asker.uid, here.asker.gid)
+        {
+            here.caller.get_or_init(|| asker.caller());
+        }
+    }
+
     /// Who opened it.
     pub fn caller(&self) -> &Caller {
         if let Some(demoted) = self.demoted.get() {
@@ -322,7 +335,7 @@ impl OpenFile {
         }
         match &self.opener {
             Opener::AtHome(caller, _) => caller,
-            Opener::Here(here) => here.caller.get_or_init(|| here.asker.caller()),
+            Opener::Here(here) => here.caller.get().unwrap_or(&here.plain),
         }
     }
 }

@@ -70,7 +70,8 @@ impl MountedFs {
             return Err(Errno::Stale);
         };
         let backing = self.nodes.backing_of(node, &file)?;
-        let opener = Opener::Here(Box::new(OpenedHere::new(file, request.asker, Some(attr))));
+        let here = OpenedHere::new(file, request.asker, Some(attr)).by(request.caller.clone());
+        let opener = Opener::Here(Box::new(here));
         let open = OpenFile::new((node, home, ino), backing, Access::Read, opener, None);
         Ok(self.handles.insert(Handle::Open(Box::new(open))))
     }
