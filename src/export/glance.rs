@@ -13,10 +13,11 @@ use super::Export;
 use super::execute::Opens;
 use super::file_id::FileRef;
 use super::hidden::Reached;
-use super::mounts::stat;
-use super::open_file::Opening;
+use super::mounts::{reopen, with_stat};
+use super::open_file::{OpenFile, Opening, kernel_flags};
 use super::sys;
-use super::tree::{CONFINED, Found, Node, Tree};
+use super::tree::{BY_HANDLE, CONFINED, Found, Node, Tree};
+use super::xattr::lacks_acl;
 use crate::types::op::{Entry, Open, Operation, Outcome};
 use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags, OpenId};
 
@@ -63,7 +64,7 @@ impl Export {
         let opening = Opening { tree, tenant, caller, access, flags, proof: None };
         tree.glance(&open.file)
             .filter(|found| found.kind() == Ok(FileKind::Regular))
-            .and_then(|found| opening.open(&Node::File(found)).ok())
+            .and_then(|found| opening.open_to_read(found).ok())
             .is_some_and(|file| opens.keep(open.open, file).is_ok())
     }
 
@@ -77,6 +78,27 @@ impl Export {
             opens.forget(open);
         }
         is_brief
+    }
+}
+
+// === impl Opening ===
+
+impl Opening<'_> {
+    /// Opens a regular file for reading. To take on an identity and give it up again takes a dozen system calls, which are spared where the
+    /// mode alone lets the caller read (fs/namei.c, `acl_permission_check`).
+    fn open_to_read(&self, found: Found) -> Result<OpenFile, Errno> {
+        let mode = found.stat.stx_mode;
+        let may_read = if found.stat.stx_uid == self.caller.uid {
+            mode & 0o400 != 0
+        } else {
+            mode & 0o044 == 0o044 && lacks_acl(found.as_fd())
+        };
+        if !may_read {
+            return self.open(&Node::File(found));
+        }
+        let slot = self.tenant.budget.take()?;
+        let fd = reopen(found.as_fd(), kernel_flags(self.access, self.flags))?;
+        self.take(&Node::File(found), Arc::new(fd), slot)
     }
 }
 
@@ -94,20 +116,19 @@ impl Tree {
     }
 
     fn glance(&self, id: &FileId) -> Option<Found> {
-        let (fd, mount, handle) = match self.seal.unseal(id).ok()? {
+        let ((fd, stat), mount, handle) = match self.seal.unseal(id).ok()? {
             FileRef::Handle(key, handle) => {
                 let mount = self.mounts.at_hand(key).filter(|mount| mount.answers_at_once())?;
-                let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-                let fd = sys::open_by_handle(mount.handles()?, &handle, flags).ok()?;
-                (fd, mount, Some(handle))
+                let door = mount.handles()?;
+                let open = || with_stat(sys::open_by_handle(door, &handle, BY_HANDLE).ok()?).ok();
+                (self.recent.find(id).or_else(open)?, mount, Some(handle))
             }
             FileRef::Root if self.mounts.root().answers_at_once() => {
                 let fd = rustix::io::fcntl_dupfd_cloexec(&self.root, 0).ok()?;
-                (fd, Arc::clone(self.mounts.root()), None)
+                (with_stat(fd).ok()?, Arc::clone(self.mounts.root()), None)
             }
             FileRef::Root | FileRef::Pinned { .. } | FileRef::Barred(_) => return None,
         };
-        let stat = stat(fd.as_fd()).ok()?;
         (!self.hidden.refuses(&stat, Reached::Id)).then(|| Found::new(fd, mount, stat, handle))
     }
 

@@ -130,8 +130,7 @@ impl Impersonation {
             return Ok(());
         }
         self.changed.gid = true;
-        sys::set_fsgid(gid);
-        if sys::set_fsgid(NO_ID) == gid { Ok(()) } else { Err(Errno::Perm) }
+        switch(sys::set_fsgid, gid)
     }
 
     fn take_uid(&mut self, uid: u32) -> Result<(), Errno> {
@@ -139,8 +138,7 @@ impl Impersonation {
             return Ok(());
         }
         self.changed.uid = true;
-        sys::set_fsuid(uid);
-        if sys::set_fsuid(NO_ID) == uid { Ok(()) } else { Err(Errno::Perm) }
+        switch(sys::set_fsuid, uid)
     }
 
     /// The kernel drops only some capabilities with the file-system uid: CAP_SYS_RESOURCE stays, and
@@ -164,32 +162,26 @@ impl Impersonation {
         }
     }
 
-    /// Undoes what was changed; the capabilities come first, since without them nothing else may be
-    /// changed, and again last, since the kernel raises some with a file-system uid of 0.
+    /// Undoes what was changed; the ids come first. To go back to the effective ones takes no capability (setfsuid(2)), and the kernel raises some
+    /// with a file-system uid of 0. The groups come last, since those do.
     fn give_up(&mut self) -> Result<(), Errno> {
         let own = &self.own;
         if self.changed.umask {
             rustix::process::umask(own.umask);
         }
-        let uid_changed = self.changed.uid;
-        if self.changed.capabilities || uid_changed {
-            rustix::thread::set_capabilities(None, own.capabilities)?;
+        if self.changed.uid {
+            switch(sys::set_fsuid, own.uid)?;
         }
         if self.changed.gid {
-            sys::set_fsgid(own.gid);
+            switch(sys::set_fsgid, own.gid)?;
+        }
+        if self.changed.capabilities || self.changed.uid {
+            rustix::thread::set_capabilities(None, own.capabilities)?;
         }
         if self.changed.groups {
             rustix::thread::set_thread_groups(&own.groups)?;
         }
-        if uid_changed {
-            sys::set_fsuid(own.uid);
-            rustix::thread::set_capabilities(None, own.capabilities)?;
-        }
-        if !uid_changed && !self.changed.gid {
-            return Ok(());
-        }
-        let restored = sys::set_fsuid(NO_ID) == own.uid && sys::set_fsgid(NO_ID) == own.gid;
-        if restored { Ok(()) } else { Err(Errno::Perm) }
+        Ok(())
     }
 }
 
@@ -242,6 +234,12 @@ pub(super) fn keep_only_file_capabilities() -> Result<(), Errno> {
     rustix::thread::set_capabilities(None, sets)?;
     OWN.with_borrow_mut(|own| *own = None);
     Ok(())
+}
+
+/// Sets a file-system id, and looks whether it is set: the call itself tells no failure.
+fn switch(set: fn(u32) -> u32, id: u32) -> Result<(), Errno> {
+    set(id);
+    if set(NO_ID) == id { Ok(()) } else { Err(Errno::Perm) }
 }
 
 /// The kernel's set for the protocol's.

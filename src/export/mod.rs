@@ -64,6 +64,7 @@ mod programs;
 mod proof;
 mod read_only;
 mod readdir;
+mod recent;
 mod refusal;
 mod shared_lock;
 mod snapshots;
@@ -104,6 +105,7 @@ use mounts::Mounts;
 use numbers::Numbers;
 use open_index::OpenIndex;
 use pinned::Pinned;
+use recent::Recent;
 use tree::{Node, Tree};
 use watch::Watch;
 
@@ -254,6 +256,7 @@ impl Export {
             delegations: OnceLock::new(),
             awaited: Awaited::new(&budget),
             programs: Arc::default(),
+            recent: Recent::default(),
             watch: Watch::default(),
             mounts,
             hidden,
@@ -350,6 +353,7 @@ impl Export {
     pub fn release_idle(&self, idle: Duration) {
         self.tree.awaited.end(awaited::SOON);
         self.tree.inherited.end();
+        self.tree.recent.clear();
         self.tree.mounts.release_idle(idle);
         self.tree.unpin_removed();
     }

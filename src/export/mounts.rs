@@ -56,6 +56,8 @@ pub(super) struct Mount {
     handles: Option<OwnedFd>,
     /// Its file system has all it says of files in this machine.
     at_once: bool,
+    /// A directory that is open shows by its link count whether it was removed.
+    pub(super) shows_removal: bool,
     /// Nobody is expected to unmount it while the tree is served.
     pub(super) stays: bool,
     /// Its file system may have the `f_fsid` of another, so that events do not say which is meant.
@@ -68,8 +70,15 @@ pub(super) struct Mount {
 
 /// File systems of this machine's own disks and memory, by their numbers in the kernel's include/uapi/linux/magic.h (f2fs:
 /// its own header; ZFS: its own source): btrfs, ext2 to ext4, f2fs, overlayfs, tmpfs, xfs, zfs.
-const AT_ONCE: [u64; 7] =
-    [btrfs::MAGIC, 0xef53, 0xf2f5_2010, 0x794c_7630, 0x0102_1994, 0x5846_5342, 0x2fc1_2fc1];
+const AT_ONCE: [u64; 7] = [btrfs::MAGIC, EXT, F2FS, 0x794c_7630, TMPFS, XFS, 0x2fc1_2fc1];
+
+/// Not overlays, whose merged directories have one link for ever, nor those with subvolumes that go with all in them.
+const SHOW_REMOVAL: [u64; 4] = [EXT, F2FS, TMPFS, XFS];
+
+const EXT: u64 = 0xef53;
+const F2FS: u64 = 0xf2f5_2010;
+const TMPFS: u64 = 0x0102_1994;
+const XFS: u64 = 0x5846_5342;
 
 /// All mounts of a tree.
 #[derive(Debug)]
@@ -117,11 +126,23 @@ impl Mount {
         let whole = handles.as_ref().map_or(Ok(None), |door| btrfs::top_level(door.as_fd()))?;
         let fs = FsKey::of(whole.as_ref().map_or(fd, AsFd::as_fd), &stat, is_clone)?;
         let key = MountKey { fs, place };
-        let at_once = AT_ONCE.contains(&(rustix::fs::fstatfs(fd)?.f_type as u64));
+        let kind = rustix::fs::fstatfs(fd)?.f_type as u64;
+        let (at_once, shows_removal) = (AT_ONCE.contains(&kind), SHOW_REMOVAL.contains(&kind));
         let device = (stat.stx_dev_major, stat.stx_dev_minor);
         let (noatime, used) = Default::default();
-        let mount =
-            Self { key, id, device, handles, at_once, stays, is_clone, noatime, used, _slot: slot };
+        let mount = Self {
+            key,
+            id,
+            device,
+            handles,
+            at_once,
+            shows_removal,
+            stays,
+            is_clone,
+            noatime,
+            used,
+            _slot: slot,
+        };
         mount.look_at_options();
         Ok(mount)
     }
@@ -421,6 +442,12 @@ pub(super) fn stat(fd: BorrowedFd<'_>) -> Result<Statx, Errno> {
     let flags = AtFlags::EMPTY_PATH | AtFlags::NO_AUTOMOUNT;
     let wanted = StatxFlags::BASIC_STATS | StatxFlags::BTIME | StatxFlags::MNT_ID;
     Ok(rustix::fs::statx(fd, "", flags, wanted)?)
+}
+
+/// A descriptor, to be shared, with [`stat`] of it.
+pub(super) fn with_stat(fd: OwnedFd) -> Result<(Arc<OwnedFd>, Statx), Errno> {
+    let stat = stat(fd.as_fd())?;
+    Ok((Arc::new(fd), stat))
 }
 
 /// Opens again what an O_PATH descriptor is open on, with the thread's present identity. The caller

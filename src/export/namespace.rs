@@ -16,8 +16,11 @@ use super::mounts::{proc_path, reopen};
 use super::open_file::{OpenFile, Opening, kernel_flags};
 use super::tenant::Tenant;
 use super::tree::{CONFINED, Found, Node};
+use super::xattr::summarise_open;
 use crate::types::op::{Create, DeviceNumber, Entry, Lookup, MakeNode, Open, Rename};
-use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags, RenameFlags};
+use crate::types::{
+    Access, Attr, Caller, Errno, FileId, FileKind, FileName, OpenFlags, RenameFlags,
+};
 
 /// How often a creation is tried again that found a file which was gone when it was to be opened.
 const CREATE_TRIES: usize = 16;
@@ -29,7 +32,8 @@ impl Export {
             Node::File(found) if found.kind()? != FileKind::Directory => return Err(Errno::NotDir),
             Node::File(found) => found,
         };
-        let node = self.tree.step(caller, &parent, &lookup.name)?;
+        let mut node = self.tree.step(caller, &parent, &lookup.name)?;
+        self.tree.watch_listed(&mut node);
         let entry = self.tree.entry(&node)?;
         if lookup.keep
             && let Node::File(found) = &node
@@ -129,6 +133,9 @@ impl Export {
             self.refuse_to_uncover(&parent, name)?;
         }
         let flags = if directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
+        if directory {
+            self.tree.recent.clear();
+        }
         let _as_caller = Impersonation::begin(caller)?;
         Ok(rustix::fs::unlinkat(&parent.fd, name.as_os(), flags)?)
     }
@@ -201,16 +208,21 @@ impl Export {
             let slot = tenant.budget.take()?;
             match self.create_new(caller, &parent, create) {
                 Ok(fd) => {
-                    // O_PATH, as all that is found: a file without a handle is pinned by it, and a descriptor
-                    // for writing would keep it from being run for ever.
-                    let same = reopen(fd.as_fd(), OFlags::PATH)?;
-                    let found = self.tree.admit(same, &parent.mount, Reached::Name)?;
-                    let node = Node::File(found);
-                    let open = opening.take(&node, fd, slot)?;
-                    let entry = self.tree.entry(&node)?;
-                    if let Node::File(found) = &node {
-                        self.tree.keep_at_hand(&entry.file, found);
+                    let mut found = self.tree.admit(fd, &parent.mount, Reached::Name)?;
+                    let fd = Arc::clone(&found.fd);
+                    if !found.has_handle() {
+                        // It is pinned by that, and a descriptor for writing would keep it from being run for ever.
+                        found.fd = Arc::new(reopen(fd.as_fd(), OFlags::PATH)?);
                     }
+                    let mut node = Node::File(found);
+                    // Else the writing of those would be noticed, as a change that nobody has announced.
+                    if create.contents.is_none() {
+                        self.tree.watch_listed(&mut node);
+                    }
+                    let attr =
+                        Attr { xattrs: summarise_open(fd.as_fd()), ..self.tree.attr(&node)? };
+                    let open = opening.take(&node, fd, slot)?;
+                    let entry = Entry { file: open.file().clone(), attr };
                     return Ok((open, entry));
                 }
                 Err(Errno::Exist) if !flags.contains(OpenFlags::EXCLUSIVE) => drop(slot),

@@ -114,10 +114,15 @@ impl Opening<'_> {
         self.finish(node, body, using, slot)
     }
 
-    /// Takes over a file that was just created.
-    pub(super) fn take(&self, node: &Node, fd: OwnedFd, slot: FdSlot) -> Result<OpenFile, Errno> {
+    /// Takes over a file that was just created, or opened for a caller who may.
+    pub(super) fn take(
+        &self,
+        node: &Node,
+        fd: Arc<OwnedFd>,
+        slot: FdSlot,
+    ) -> Result<OpenFile, Errno> {
         let using = self.purpose().and_then(|purpose| self.again(node, purpose));
-        self.finish(node, Body::File(Arc::new(fd)), using, slot)
+        self.finish(node, Body::File(fd), using, slot)
     }
 
     /// What the open does that others must not, or must have done before it.

@@ -20,7 +20,10 @@ fn keys() -> ExportKeys {
 }
 
 fn lab() -> Lab {
-    let dir = tempfile::tempdir().unwrap();
+    lab_in(tempfile::tempdir().unwrap())
+}
+
+fn lab_in(dir: tempfile::TempDir) -> Lab {
     let export = Export::open(
         &ExportSettings::of(dir.path()),
         &keys(),
@@ -315,6 +318,30 @@ fn what_was_looked_up_to_be_kept_can_be_opened_when_it_is_gone() {
         assert!(begin.elapsed() < Duration::from_secs(60), "it is kept for ever");
         std::thread::yield_now();
     }
+}
+
+#[test]
+fn a_directory_is_kept_open_for_a_while_and_is_stale_all_the_same_when_it_is_removed() {
+    // Of a kind of file system that is known.
+    let Lab { dir, export, opens } = &lab_in(tempfile::tempdir_in("/dev/shm").unwrap());
+    let path = dir.path().join("d");
+    std::fs::create_dir(&path).unwrap();
+    let look = Lookup { parent: export.root().unwrap().file, name: name("d"), keep: false };
+    let file = export.call(&Caller::root(), look, opens).unwrap().file;
+    let descriptors = || {
+        let all = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let targets = all.filter_map(|fd| std::fs::read_link(fd.path()).ok());
+        let is_it = |target: &std::path::PathBuf| target.parent() == Some(dir.path());
+        targets.filter(is_it).count()
+    };
+    assert_eq!((export.attr_of(&file).unwrap().nlink > 0, descriptors()), (true, 1));
+    std::os::unix::fs::chown(&path, Some(7), None).unwrap();
+    assert_eq!((export.attr_of(&file).unwrap().uid, descriptors()), (7, 1));
+    export.release_idle(Duration::from_secs(60));
+    assert_eq!(descriptors(), 0);
+    export.attr_of(&file).unwrap();
+    std::fs::remove_dir(&path).unwrap();
+    assert_eq!((export.attr_of(&file), descriptors()), (Err(Errno::Stale), 0));
 }
 
 /// Makes a file, open as `OpenId::FIRST`, as this caller.

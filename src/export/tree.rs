@@ -24,13 +24,14 @@ use super::impersonate::Impersonation;
 use super::inherited::Inherited;
 use super::kernel_lease::KernelLeases;
 use super::mountinfo::PlaceKey;
-use super::mounts::{Crossing, Mount, Mounts, stat};
+use super::mounts::{Crossing, Mount, Mounts, stat, with_stat};
 use super::noatime::NoAtime;
 use super::numbers::{Identity, Numbers};
 use super::one_go::{self, Opened};
 use super::open_index::OpenIndex;
 use super::pinned::Pinned;
 use super::programs::Programs;
+use super::recent::Recent;
 use super::sys::{self, HandleUse, KernelHandle};
 use super::watch::Watch;
 use super::xattr::summarise;
@@ -53,6 +54,7 @@ pub(super) struct Tree {
     pub(super) delegations: OnceLock<Delegations>,
     pub(super) awaited: Awaited,
     pub(super) programs: Arc<Programs>,
+    pub(super) recent: Recent,
     pub(super) watch: Watch,
     pub(super) budget: FdBudget,
     pub(super) abilities: Abilities,
@@ -128,6 +130,11 @@ impl Found {
         self.handle.is_some()
     }
 
+    /// The number of the subvolume of Btrfs that it lies in.
+    pub(super) fn subvolume(&self) -> Option<u64> {
+        self.handle.as_ref().and_then(btrfs::subvolume_of)
+    }
+
     /// Whether it only stands for a subvolume: then it is shown as a mount that is not entered.
     pub(super) fn is_placeholder(&self) -> bool {
         self.handle.as_ref().is_some_and(btrfs::is_placeholder)
@@ -177,32 +184,29 @@ impl Tree {
             }
             one_go::forget(id);
         }
-        let (fd, mount, handle) = match self.seal.unseal(id)? {
+        let ((fd, stat), mount, handle) = match self.seal.unseal(id)? {
             FileRef::Barred(place) => return Ok(Node::Barred(place)),
             FileRef::Root => {
                 let fd = rustix::io::fcntl_dupfd_cloexec(&self.root, 0)?;
-                (Arc::new(fd), Arc::clone(self.mounts.root()), None)
+                (with_stat(fd)?, Arc::clone(self.mounts.root()), None)
             }
             FileRef::Pinned { life, index } => {
                 let (fd, mount) = self.find_pinned(id, life, index)?;
-                (Arc::new(fd), mount, None)
+                (with_stat(fd)?, mount, None)
             }
             FileRef::Handle(key, handle) => {
                 let mount = self.mounts.find(key)?;
                 let door = mount.handles().ok_or(Errno::Stale)?;
-                let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-                let fd = match open_by_handle(door, &handle, flags) {
-                    Ok(fd) => fd,
-                    // A file that was unlinked has no handle any more, but lives on while it is open.
-                    Err(error) => self
-                        .without_name(id)
-                        .or_else(|| self.inherited.find(&mount, &handle))
-                        .ok_or(error)?,
+                let open = || {
+                    open_by_handle(door, &handle, BY_HANDLE).or_else(|error| {
+                        // A file that was unlinked has no handle any more, but lives on while it is open.
+                        let inherited = || self.inherited.find(&mount, &handle);
+                        self.without_name(id).or_else(inherited).ok_or(error.into())
+                    })
                 };
-                (Arc::new(fd), mount, Some(handle))
+                (self.recent.find_or(id, &mount, open)?, mount, Some(handle))
             }
         };
-        let stat = stat(fd.as_fd())?;
         if self.hidden.refuses(&stat, Reached::Id) {
             return Err(Errno::NoEnt);
         }
@@ -553,6 +557,9 @@ fn open_by_handle(
     }
     sys::open_by_handle(door, handle, flags)
 }
+
+/// How a handle is opened: whatever it names is not touched by that.
+pub(super) const BY_HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Confines the resolution of one component to the directory it is in.
 pub(super) const CONFINED: ResolveFlags = ResolveFlags::BENEATH

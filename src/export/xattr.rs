@@ -81,6 +81,12 @@ impl Export {
     }
 }
 
+/// Whether a file is known to have no access control list.
+pub(super) fn lacks_acl(file: BorrowedFd<'_>) -> bool {
+    let length = rustix::fs::getxattr(proc_path(file), Xattrs::ACL, &mut [0_u8; 0]);
+    length == Err(rustix::io::Errno::NODATA)
+}
+
 /// What goes with the attributes of a file.
 pub(super) fn summarise(file: BorrowedFd<'_>) -> Xattrs {
     let path = proc_path(file);

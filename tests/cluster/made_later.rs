@@ -74,6 +74,21 @@ fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for(
     assert_eq!(n1.mount_figures()["mfs_client_written_bytes_total"], 10 * 2_000 + 30 * 3_000);
 }
 
+/// As git does with each file that it checks out.
+#[test]
+fn who_looks_at_what_he_has_written_is_told_by_the_answer_to_its_creation() {
+    let cluster = cluster(2);
+    let program = "pause()
+for n in range(40):
+    f = os.open(str(n), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    os.write(f, text(n)); assert os.fstat(f).st_size == len(text(n)); os.close(f)";
+    run(&cluster, "d", program, || {});
+    let n1 = cluster.node(1);
+    assert_eq!(n1.sent("Create"), 40);
+    // Some are of the directories on the way.
+    assert!(n1.sent("GetAttr") < 20, "{}", n1.mount_figures());
+}
+
 /// The lease on a directory is given back when it is not used, and comes again with the next file.
 #[test]
 fn who_comes_back_to_a_directory_waits_for_the_first_file_alone() {

@@ -3,6 +3,7 @@
 
 use std::io::IoSliceMut;
 use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
+use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mfs::export::{Abilities, Opens};
@@ -85,11 +86,17 @@ fn a_file_is_opened_at_once_for_who_may_read_it_and_for_nothing_else() {
     needs_root();
     let lab = Lab::new();
     let mode = |mode| std::fs::Permissions::from_mode(mode);
-    for (child, bits) in [("open", 0o644), ("own", 0o600), ("shared", 0o640)] {
+    for (child, bits) in
+        [("open", 0o644), ("own", 0o600), ("shared", 0o640), ("listed", 0o644), ("shut", 0o044)]
+    {
         std::fs::write(lab.path(child), b"text").unwrap();
         std::fs::set_permissions(lab.path(child), mode(bits)).unwrap();
     }
     chown(lab.path("own"), Some(1_000), Some(1_000)).unwrap();
+    chown(lab.path("shut"), Some(1_000), Some(1_000)).unwrap();
+    let listed =
+        Command::new("setfacl").args(["-m", "u:1000:---"]).arg(lab.path("listed")).status();
+    assert!(listed.unwrap().success());
     mkfifoat(CWD, lab.path("fifo"), Mode::RUSR).unwrap();
     let open = |uid, child: &str, access, flags| {
         let file = lab.walk(child).unwrap().file;
@@ -104,6 +111,9 @@ fn a_file_is_opened_at_once_for_who_may_read_it_and_for_nothing_else() {
     assert!(open(1_000, "own", read, OpenFlags::NONBLOCK));
     assert!(!open(1_001, "own", read, plain), "it is another's");
     assert!(!open(1_000, "shared", read, plain), "its groups are not known here");
+    assert!(open(1_001, "listed", read, plain) && open(1_001, "shut", read, plain));
+    assert!(!open(1_000, "listed", read, plain), "its list takes from him what all may");
+    assert!(!open(1_000, "shut", read, plain), "for its owner only the owner's bits count");
     assert!(!open(0, "fifo", read, plain));
     assert!(!open(0, "open", Access::ReadWrite, plain));
     for flags in [OpenFlags::TRUNCATE, OpenFlags::EXECUTE, OpenFlags::NOATIME] {

@@ -1,4 +1,4 @@
-//! The entries of a listing, watched while each is at hand. Afterwards it would have to be found and looked at once more.
+//! The entries of a listing, and what is looked up or created, watched while each is at hand. Afterwards it would have to be found and looked at once more.
 //!
 //! A reading and its listing are done by one thread, and know of each other through that.
 
@@ -48,7 +48,7 @@ impl Watched {
 // === impl Tree ===
 
 impl Tree {
-    /// Watches what a listing has found, if it belongs to a reading; to be called before its attributes are taken.
+    /// Watches what was found by its name, if it belongs to a reading; to be called before its attributes are taken.
     pub(in crate::export) fn watch_listed(&self, node: &mut Node) {
         READING.with_borrow_mut(|reading| {
             let Some(reading) = reading else { return };
@@ -66,8 +66,11 @@ impl Tree {
         }
         let file = self.file_id(node).ok()?;
         let Node::File(found) = node else { return None };
-        let (marks, key) = (watcher.marks().lock(), found.mount.key);
+        let (mut marks, key) = (watcher.marks().lock(), found.mount.key);
         let mut since = marks.file_system(key.fs)?.filter(|_| marks.visits.has_mount(key))?;
+        if found.subvolume().is_some_and(|subvolume| !marks.use_subvolume(key.fs, subvolume)) {
+            return None;
+        }
         drop(marks);
         if changes_by_writing(found.kind().ok()?) {
             since = since.max(watcher.mark_file(ino, &file, found, reading.began)?);

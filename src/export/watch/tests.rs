@@ -308,8 +308,9 @@ fn a_listing_watches_its_files_if_it_is_to_be_remembered() {
 fn what_is_written_while_a_listing_finds_it_is_told() {
     let lab = Lab::new();
     lab.shell("echo > a");
+    let file = lab.find("a").file;
     let (tree, _reading) = (&lab.export.tree, lab.export.watch_names(&[]));
-    let mut found = tree.find(&lab.find("a").file).unwrap();
+    let mut found = tree.find(&file).unwrap();
     assert_eq!(lab.changed_by("truncate -s 99 a"), []);
     tree.watch_listed(&mut found);
     assert_eq!(tree.attr(&found).unwrap().size, 99);
