@@ -43,12 +43,30 @@ def cool(directory):
     os.stat(directory)
 
 
-def small(directory, inputs):
-    loop = lambda operation, threads=1: each(f"{inputs}/loops {operation} {directory} 150 4096 {threads} 20")
+def small(directory, inputs, as_who=""):
+    loop = lambda operation, threads=1: each(f"{as_who} {inputs}/loops {operation} {directory} 150 4096 {threads} 20")
     for row, operation in [("create a file of 4 KiB", "create"), ("read it", "read"), ("read it again", "read"), ("rename it", "rename"), ("remove it", "unlink")]:
         yield row, loop(operation)
     yield "create by 8 threads", loop("create", 8)
     run(f"rm {directory}/*")
+
+
+def user(directory, inputs):
+    """The same for who is not root: his groups are looked up, and the home takes on his identity."""
+    os.chown(directory, 1000, 1000)
+    for row, time_taken in small(directory, inputs, "setpriv --reuid 1000 --regid 1000 --groups 50,51"):
+        yield f"{row}, as a user", time_taken
+
+
+def calls(directory, inputs):
+    """Many small calls for each file or row."""
+    top = f"{directory}/top"
+    os.mkdir(top)
+    yield "tar x of a small source tree", timed(f"tar xf {inputs}/tree-small.tar -C {top}")
+    with contextlib.closing(sqlite3.connect(f"{top}/rows.db", isolation_level=None)) as base:
+        base.executescript("PRAGMA journal_mode = wal; PRAGMA synchronous = FULL; CREATE TABLE t(i)")
+        yield "sqlite, a transaction of one row, write-ahead log", growth.each(base.execute, ["INSERT INTO t VALUES(1)"] * 200)
+    yield "rm -r of both", timed(["rm", "-r", top])
 
 
 def mixed(directory, inputs):
@@ -524,7 +542,8 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice}
+    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
+    "user": user, "calls": calls}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
