@@ -143,6 +143,17 @@ def sweep(directory, inputs):
         yield row, timed(f"find {directory} -type f -print0 | xargs -0 cat >/dev/null")
 
 
+def orders(directory, inputs):
+    """Programs that do not take files as they are listed: cp sorts them by number."""
+    if not os.listdir(directory):
+        run(f"cd {directory} && mkdir tree flat && tar xf {inputs}/tree-small.tar -C tree && {inputs}/loops create flat 2000 4096 1 600", 180)
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as copies:
+        for top, title in [("tree", "a small source tree"), ("flat", "2,000 files in one directory")]:
+            for row, command in [("cp -r", f"cp -r . {copies}/{top}"), ("cat by names", "find . -type f | sort | xargs cat"), ("cat as listed", "find . -type f | xargs cat")]:
+                cool(directory)
+                yield f"{row}, {title}, client cold", timed(f"cd {directory}/{top} && {command} >/dev/null")
+
+
 def unread(directory, inputs):
     """Times of access are due. A reading ends that, so each row has a tree of its own."""
     for tree, command in enumerate(["grep -rc . .", "tar c .", "tar c --atime-preserve=system .", "tar c --atime-preserve=replace ."]):
@@ -359,7 +370,7 @@ def medium(directory, inputs):
     files = 500
     if not os.listdir(directory):
         run(f"{inputs}/loops create {directory} {files} {110 << 10} 1 600")
-    for row, command in [("cat a file of 110 KiB", "cat *"), ("tar c of it", "tar c . | cat"), ("head of it", "head -c 9 *")]:
+    for row, command in [("cat a file of 110 KiB", "cat *"), ("tar c of it", "tar c . | cat"), ("head of it", "head -c 9 *"), ("cat at random", "ls | shuf | xargs cat")]:
         cool(directory)
         yield f"{row}, client cold", timed(f"cd {directory} && {command} >/dev/null") / files
 
@@ -543,7 +554,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
-    "user": user, "calls": calls}
+    "user": user, "calls": calls, "orders": orders}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

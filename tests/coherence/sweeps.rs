@@ -11,9 +11,11 @@ use super::stage::{Two, cases};
 cases! {
     REMOTE:
         who_reads_file_after_file_finds_the_next_ones_there,
+        so_does_who_sorts_them,
         what_was_fetched_ahead_is_as_new_as_its_file,
         nothing_is_fetched_ahead_while_nothing_may_be_remembered,
         medium_files_come_with_their_opening_if_they_are_read_to_their_ends,
+        many_of_them_are_fetched_ahead_but_few_in_vain,
         who_lists_a_tree_finds_the_next_directories_there,
         so_does_who_lists_a_tree_of_his_own_node,
         a_walk_by_names_through_the_own_node_lists_its_directories,
@@ -59,6 +61,19 @@ fn who_reads_file_after_file_finds_the_next_ones_there(two: &Two<'_>) {
     assert!(batched() > before, "the home took each by itself");
 }
 
+/// By name as a shell does, and by number as cp(1). Fetched as they are listed, a tenth of these would be there.
+fn so_does_who_sorts_them(two: &Two<'_>) {
+    at_home(two, "for n in $(seq 3000); do echo $n >$n; done && touch -a -d tomorrow *");
+    for key in ["entry.name", "entry.inode()"] {
+        let sorted = format!("sorted(os.scandir(), key=lambda entry: {key})[:400]");
+        let read =
+            format!("all(entry.stat().st_size == len(open(entry).read()) for entry in {sorted})");
+        let line = format!("python3 -I -c 'import os; assert {read}'");
+        let [fetched, used] = Quiet::mount(two).raised_by(&line, PREFETCHES);
+        assert!(used > 200, "by {key}: {used} of {fetched} were used");
+    }
+}
+
 fn what_was_fetched_ahead_is_as_new_as_its_file(two: &Two<'_>) {
     given_files(two);
     let quiet = Quiet::mount(two);
@@ -84,6 +99,16 @@ fn medium_files_come_with_their_opening_if_they_are_read_to_their_ends(two: &Two
         let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), expected));
         assert!(reads.contains(&sent["Read"]), "{line}: {sent:?}");
     }
+}
+
+/// The lead has 20 of these, which small files would exceed soon. Each is read as it is now, though it changes after it was fetched.
+fn many_of_them_are_fetched_ahead_but_few_in_vain(two: &Two<'_>) {
+    at_home(two, "head -c 40000000 /dev/urandom | split -b 100000");
+    let (quiet, line) = (Quiet::mount(two), "cat $(ls -U | head -n 250) | md5sum");
+    let [fetched, used] = quiet.raised_by(line, PREFETCHES);
+    assert!(used > 100 && fetched <= used + 21, "{used} of {fetched} were used");
+    at_home(two, "for name in *; do echo new 1<>$name; done");
+    assert_eq!(quiet.run("cat * | md5sum"), at_home(two, "cat * | md5sum"));
 }
 
 fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {

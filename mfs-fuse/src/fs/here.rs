@@ -92,7 +92,10 @@ impl MountedFs {
                 cache.note_miss(now, place.home);
                 OpenFlags::BRIEF
             }
-            Some(attr) if cache.opens_whole(now, &attr) => OpenFlags::BRIEF | OpenFlags::WHOLE,
+            Some(attr) if cache.opens_whole(now, &attr) => {
+                cache.note_miss(now, place.home);
+                OpenFlags::BRIEF | OpenFlags::WHOLE
+            }
             Some(_) | None => OpenFlags::empty(),
         }
     }

@@ -1,8 +1,9 @@
 //! `Medium`: whether files that are somewhat too large to come with their opening are read to their ends, as pictures are.
 //!
 //! Then they come so all the same (`WHOLE`), by one message instead of two to four. Who looks at their first bytes alone, as file(1)
-//! does, would wait for the rest in vain.
+//! does, would wait for the rest in vain. Who reads many has them fetched ahead like small ones (`sweep`), but with a short lead.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -20,12 +21,20 @@ const ENOUGH: u8 = 8;
 /// Credit is gone when none was earned for so long.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// Most bytes that are fetched ahead and not used yet: as many as may be under way of small files. Other messages wait behind them,
+/// and who picks his files at random has no more fetched in vain.
+const LEAD: u64 = 2 << 20;
+
 /// How such files of one node were read lately.
 #[derive(Debug, Default)]
 pub(super) struct Medium {
     credit: u8,
     until: Duration,
 }
+
+/// Those that were fetched ahead and are not used yet, with their sizes; in the order in which they are expected to be.
+#[derive(Debug, Default)]
+pub(super) struct Lead(VecDeque<(InodeNo, u64)>);
 
 // === impl Medium ===
 
@@ -45,6 +54,27 @@ impl Medium {
     }
 }
 
+// === impl Lead ===
+
+impl Lead {
+    /// A file of any size is fetched ahead.
+    pub(super) fn add(&mut self, attr: &Attr) {
+        if is_medium(attr) {
+            self.0.push_back((attr.ino, attr.size));
+        }
+    }
+
+    fn room(&self) -> u64 {
+        LEAD.saturating_sub(self.0.iter().map(|(_, size)| size).sum())
+    }
+
+    /// A file is used. If it is one of them, its bytes and those of all that were passed over: they count no more.
+    fn reach(&mut self, file: InodeNo) -> Option<u64> {
+        let at = self.0.iter().position(|(other, _)| *other == file)?;
+        Some(self.0.drain(..=at).map(|(_, size)| size).sum())
+    }
+}
+
 // === impl NodeCache ===
 
 impl NodeCache {
@@ -60,6 +90,21 @@ impl NodeCache {
     pub(in crate::fs) fn opens_whole(&self, now: Duration, attr: &Attr) -> bool {
         self.has(features::WHOLE) && is_medium(attr) && self.inner.lock().medium.spend(now)
     }
+
+    /// How many bytes of such files may be fetched ahead now.
+    pub(in crate::fs) fn room_for_whole(&self, now: Duration) -> u64 {
+        let inner = self.inner.lock();
+        let are_read = self.has(features::WHOLE) && inner.medium.credit(now) >= ENOUGH;
+        if are_read { inner.sweep.whole.room() } else { 0 }
+    }
+
+    /// A file is opened. If it is such a one and was fetched ahead, how many bytes have come for its reader since the last.
+    pub(in crate::fs) fn opens_fetched(&self, now: Duration, file: InodeNo) -> Option<u64> {
+        let mut inner = self.inner.lock();
+        let bytes = inner.sweep.whole.reach(file)?;
+        inner.medium.spend(now);
+        Some(bytes)
+    }
 }
 
 /// Whether these bytes can have the end of such a file.
@@ -67,7 +112,8 @@ pub(in crate::fs) fn may_end_medium(wanted: &Range<u64>) -> bool {
     wanted.start < MAX_WHOLE.into() && wanted.end > MAX_OPENED.into()
 }
 
-fn is_medium(attr: &Attr) -> bool {
+/// Whether it is such a file.
+pub(in crate::fs) fn is_medium(attr: &Attr) -> bool {
     attr.kind == FileKind::Regular && attr.size > MAX_OPENED.into() && attr.size <= MAX_WHOLE.into()
 }
 

@@ -26,6 +26,7 @@ mod medium;
 mod memory;
 mod names;
 mod node;
+mod order;
 mod pattern;
 mod permissions;
 mod proofs;
@@ -55,10 +56,11 @@ pub(super) use self::absences::OldAbsences;
 pub use self::change::Changing;
 pub use self::deferred::Deferred;
 use self::handles::HandleRecall;
-pub(super) use self::medium::may_end_medium;
+pub(super) use self::medium::{is_medium, may_end_medium};
 pub use self::names::NamedAt;
 use self::node::Outstanding;
 pub use self::node::{Collecting, NodeCache, Reached};
+pub(super) use self::order::Entries;
 pub(super) use self::pattern::{Fetch, First, STRETCH};
 pub use self::proofs::Proven;
 pub(super) use self::squashed::Permission;
@@ -235,6 +237,7 @@ impl Cache {
                 self.pages.lost(id);
             }
             node.look(now);
+            node.look_at_sweep(now);
             let mut idle = node.take_spare(now);
             idle.extend(node.idle_names(now).into_iter().map(|home| (home, Leases::WRITE_BEHIND)));
             let Some(returns) = self.returns_of(id) else { continue };

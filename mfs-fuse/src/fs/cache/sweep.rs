@@ -4,13 +4,19 @@
 //! Nothing is fetched that has not been earned: by what was missed, and more by what was fetched ahead and then used. So what is
 //! fetched in vain is a small multiple of what is used, whatever programs do.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::{HashMap, HashSet};
+use mfs::clock;
 use mfs::telemetry::metrics::{MOUNT_PREFETCHES, MOUNT_PREFETCHES_USED};
-use mfs::types::{FileId, FileKind, InodeNo};
+use mfs::types::op::DirEntry;
+use mfs::types::{Attr, FileId, FileKind, InodeNo};
 
+use super::medium::Lead;
+use super::names::NamedAt;
 use super::node::NodeCache;
+use super::order::{Entries, Guess};
 
 /// So many are missed before it is a sweep; a program that starts opens fewer.
 const BEGINS_AFTER: u32 = 64;
@@ -47,12 +53,15 @@ pub(super) struct Sweep {
     files: HashSet<InodeNo>,
     /// And of directories, which have a lead of their own: files are found by their listings.
     directories: HashSet<InodeNo>,
+    /// Those of the files that are not small.
+    pub(super) whole: Lead,
     /// By directory and by the kind of what is fetched there, with when they were moved last.
     places: HashMap<(InodeNo, FileKind), (Cursor, Duration)>,
     /// By that kind.
     trails: HashMap<FileKind, Trail>,
     /// By directory and kind, the first directory in it in which something was used.
     firsts: HashMap<(InodeNo, FileKind), InodeNo>,
+    guess: Guess,
 }
 
 /// Where fetching is to go on beyond the reader's directory.
@@ -97,6 +106,19 @@ impl Sweep {
         }
     }
 
+    /// A file is used by this name; before [`Self::earn`].
+    fn note_order(&mut self, at: &NamedAt, file: InodeNo, kind: FileKind) {
+        if self.guess.note((at.home, kind), (&at.name, file), self.missed.contains(&file)) {
+            // They count in the order of before.
+            self.places.clear();
+            self.trails.clear();
+            // He may not come to these for long, and they would take up the lead.
+            self.files.retain(|other| *other == file);
+            self.directories.retain(|other| *other == file);
+            self.whole = Lead::default();
+        }
+    }
+
     /// A file is used. How many may be fetched now.
     fn earn(&mut self, now: Duration, file: InodeNo) -> usize {
         let [was_missed, is_file, is_directory] = self.unused().map(|set| set.remove(&file));
@@ -118,14 +140,14 @@ impl Sweep {
         if self.files.contains(&file) {
             // Some of them will never be used, and would take the place of those that are.
             self.files.clear();
-            self.short_until = now + PAUSE;
+            (self.whole, self.short_until) = (Lead::default(), now + PAUSE);
         }
     }
 
-    fn spend(&mut self, kind: FileKind, files: &[InodeNo]) {
-        MOUNT_PREFETCHES.add(files.len() as u64);
-        self.credit = self.credit.saturating_sub(files.len());
-        files.iter().for_each(|file| add(self.fetched(kind), *file));
+    fn spend(&mut self, kind: FileKind, file: InodeNo) {
+        MOUNT_PREFETCHES.add_one();
+        self.credit = self.credit.saturating_sub(1);
+        add(self.fetched(kind), file);
     }
 
     fn fetched(&mut self, kind: FileKind) -> &mut HashSet<InodeNo> {
@@ -159,12 +181,49 @@ impl NodeCache {
 
     /// A file or directory is used. How many may be fetched ahead now.
     pub(in crate::fs) fn note_use(&self, now: Duration, file: InodeNo) -> usize {
-        self.inner.lock().sweep.earn(now, file)
+        let inner = &mut *self.inner.lock();
+        if let Some((at, kind)) =
+            inner.names.of(clock::now(), file).next().zip(inner.memory.kind(file))
+        {
+            inner.sweep.note_order(at, file, kind);
+        }
+        inner.sweep.earn(now, file)
+    }
+
+    /// The entries of a directory in the order in which they are used. Those that were given before, unless it is entered `anew`.
+    pub(in crate::fs) fn in_order(
+        &self,
+        directory: InodeNo,
+        listed: Arc<Vec<DirEntry>>,
+        anew: bool,
+    ) -> Entries {
+        let order = {
+            let guess = &self.inner.lock().sweep.guess;
+            match guess.sorted(directory) {
+                Some(sorted) if !anew || sorted.are_of(&listed) => return sorted.clone(),
+                Some(_) | None => guess.order(),
+            }
+        };
+        let entries = Entries::new(listed, order);
+        self.inner.lock().sweep.guess.keep(directory, order, &entries);
+        entries
+    }
+
+    /// Frees what a sweep needs no more after a pause; to be called at intervals.
+    pub(super) fn look_at_sweep(&self, now: Duration) {
+        let sweep = &mut self.inner.lock().sweep;
+        if now.saturating_sub(sweep.seen) >= PAUSE {
+            sweep.guess.forget_sorted();
+        }
     }
 
     /// These are fetched ahead.
-    pub(in crate::fs) fn note_prefetched(&self, kind: FileKind, files: &[InodeNo]) {
-        self.inner.lock().sweep.spend(kind, files);
+    pub(in crate::fs) fn note_prefetched<'a>(&self, files: impl IntoIterator<Item = &'a Attr>) {
+        let sweep = &mut self.inner.lock().sweep;
+        for attr in files {
+            sweep.spend(attr.kind, attr.ino);
+            sweep.whole.add(attr);
+        }
     }
 
     /// How many of a kind were fetched ahead and are not used yet.
@@ -238,7 +297,7 @@ mod tests {
             let next = (last.max(number) + 1..).take(sweep.earn(now, file));
             let next: Vec<_> = next.filter_map(InodeNo::new).collect();
             last = next.last().map_or(last, |file| file.get());
-            sweep.spend(FileKind::Regular, &next);
+            next.iter().for_each(|file| sweep.spend(FileKind::Regular, *file));
             fetched.extend(next);
         }
         (missed, fetched.len())

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use self::choice::{Choice, Wanted};
 use super::backing::Backing;
-use super::cache::{Collecting, Reached};
+use super::cache::{Collecting, Reached, is_medium};
 use super::handle_map::{Fh, Opener};
 use super::io::is_due;
 use super::listing::whole;
@@ -50,8 +50,11 @@ impl MountedFs {
         fh: Fh,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let handle = self.handles.find(fh)?;
-        let open =
-            handle.as_open().filter(|open| self.cache.node(open.node).is_unused(open.home))?;
+        let open = handle.as_open()?;
+        let cache = Some(self.cache.node(open.node)).filter(|cache| cache.is_unused(open.home))?;
+        if let Some(bytes) = cache.opens_fetched(since_boot(), open.home) {
+            self.carried(open, asker, usize::try_from(bytes).unwrap_or(0));
+        }
         let reader = match &open.opener {
             // Who has opened a directory here was not looked at, and may be gone by now.
             Opener::Here(here) if here.is_directory() => (asker.caller(), OpenFlags::empty()),
@@ -106,15 +109,15 @@ impl MountedFs {
         let backing = self.nodes.backing_of(node, &file).ok();
         let Some(backing) = backing.and_then(|backing| backing.at_server()) else { return };
         let room = &self.prefetches.0;
-        let choice = Choice { reader, cache: &cache, room, now, used: &used, most };
+        let bytes = cache.room_for_whole(now);
+        let choice = Choice { reader, cache: &cache, room, now, used: &used, most, bytes };
         let mut wanted = choice.make((file, directory), parent_of(directory));
         // Below an overlay of the own node may lie files that are used directly.
         wanted.retain(|wanted| {
             used.kind == FileKind::Directory
                 || self.nodes.local(node).is_none_or(|local| !local.serves(&wanted.file))
         });
-        let numbers: Vec<_> = wanted.iter().map(|wanted| wanted.attr.ino).collect();
-        cache.note_prefetched(used.kind, &numbers);
+        cache.note_prefetched(wanted.iter().map(|wanted| &wanted.attr));
         for wanted in wanted {
             let (fs, reader, backing) = (Arc::clone(self), reader.clone(), backing.clone());
             eager::spawn(async move {
@@ -145,6 +148,7 @@ impl MountedFs {
         } else {
             let (open, mut flags) = (backing.new_open(), flags | OpenFlags::BRIEF);
             flags.set(OpenFlags::AHEAD, cache.has(features::ACCESSES) && is_due(&wanted.attr));
+            flags.set(OpenFlags::WHOLE, is_medium(&wanted.attr));
             let call = op::Open { file, open, access: Access::Read, flags, proof: None };
             self.open_to_remember(&cache, backing, &origin, call).await;
         }

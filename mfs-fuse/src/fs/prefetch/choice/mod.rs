@@ -1,7 +1,8 @@
 //! `Choice`: which files, or which directories, are fetched ahead for one that was used.
 //!
-//! First those beside the file, or in the directory. Then those of the directories below and after it, depth first and as they are
-//! listed, which is how find(1), du(1) and tar(1) go (fts(3)). Else the reader would wait for two round trips in each directory.
+//! First those beside the file, or in the directory. Then those of the directories below and after it, depth first, which is how
+//! find(1), du(1) and tar(1) go (fts(3)). Else the reader would wait for two round trips in each directory. All of them in the order
+//! that he has been seen to take (`cache::order`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use mfs::wire::features;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::fs::Request;
-use crate::fs::cache::{Cursor, NodeCache, Reached, Trail, Visit};
+use crate::fs::cache::{Cursor, Entries, NodeCache, Reached, Trail, Visit, is_medium};
 use crate::fs::io::is_due;
 use crate::fs::listing::SMALL_DIRECTORY;
 use crate::fs::rights::{is_allowed, is_entitled};
@@ -48,6 +49,8 @@ pub(super) struct Choice<'a> {
     pub(super) used: &'a Attr,
     /// How many are earned.
     pub(super) most: usize,
+    /// How many bytes those may have together that are not small (`cache::medium`).
+    pub(super) bytes: u64,
 }
 
 /// A file or directory that is to be fetched.
@@ -82,7 +85,7 @@ impl Choice<'_> {
                 self.follow(&mut trail, &mut wanted);
             } else if let (Some((file, parent)), FileKind::Directory) = (parent, kind)
                 && lead < WIDE_LEAD
-                && let Some(entries) = self.listing(&file, parent)
+                && let Some(entries) = self.entries(&file, parent, false)
             {
                 // He takes them in another order than they are listed in.
                 self.consider(parent, &entries, &mut wanted, &mut trail.patience);
@@ -97,12 +100,12 @@ impl Choice<'_> {
         let mut postponed = Vec::new();
         for _ in 0..MOST_STEPS {
             let Some(visit) = trail.last_mut() else { break };
-            let entries = self.listing(&visit.file, visit.home).unwrap_or_default();
+            let entries = self.entries(&visit.file, visit.home, false).unwrap_or_default();
             if !self.consider(visit.home, &entries, wanted, patience) {
                 break;
             }
-            let mut rest = entries.iter().enumerate().skip(visit.next);
-            let Some((at, entry)) = rest.find(|(_, entry)| entry.kind == FileKind::Directory)
+            let Some((at, entry)) =
+                entries.find(visit.next, |entry| entry.kind == FileKind::Directory)
             else {
                 trail.pop();
                 continue;
@@ -129,11 +132,12 @@ impl Choice<'_> {
         trail: &mut Vec<Visit>,
         (file, home): (FileId, InodeNo),
         first: Option<InodeNo>,
-    ) -> Option<Arc<Vec<DirEntry>>> {
-        let entries = self.listing(&file, home)?;
-        if self.cursor(home).is_none() {
-            let position = |first| entries.iter().position(|entry| entry.ino == first);
-            let next = first.and_then(position).unwrap_or(0);
+    ) -> Option<Entries> {
+        let anew = self.cursor(home).is_none();
+        let entries = self.entries(&file, home, anew)?;
+        if anew {
+            let find = |first| entries.find(0, |entry| entry.ino == first);
+            let next = first.and_then(find).map_or(0, |(at, _)| at);
             let cursor = Cursor { next, left: entries.len() };
             self.cache.set_cursor(self.now, (home, self.used.kind), cursor);
             trail.retain(|other| other.home != home);
@@ -147,30 +151,31 @@ impl Choice<'_> {
     fn consider(
         &self,
         home: InodeNo,
-        entries: &[DirEntry],
+        entries: &Entries,
         wanted: &mut Vec<Wanted>,
         patience: &mut usize,
     ) -> bool {
-        let Some(mut cursor) = self.cursor(home).filter(|_| !entries.is_empty()) else {
+        let Some(mut cursor) = self.cursor(home).filter(|_| entries.len() > 0) else {
             return true;
         };
         while wanted.len() < self.most
             && cursor.left > 0
             && *patience > 0
             && let Ok(room) = Arc::clone(self.room).try_acquire_owned()
+            && let Some(entry) = entries.get(cursor.next % entries.len())
         {
-            let entry = &entries[cursor.next % entries.len()];
+            if entry.kind == self.used.kind {
+                let found = self.find(home, entry);
+                match found.filter(|(file, attr)| self.is_worth_fetching(home, file, attr)) {
+                    Some((file, attr)) if self.fits(&attr, wanted) => {
+                        wanted.push(Wanted { file, attr, _room: room });
+                    }
+                    // Who reads such files makes room for it. Who reads small ones is not held up by it.
+                    Some(_) if is_medium(self.used) => break,
+                    Some(_) | None => *patience -= 1,
+                }
+            }
             cursor = Cursor { next: cursor.next + 1, left: cursor.left - 1 };
-            if entry.kind != self.used.kind {
-                continue;
-            }
-            match self
-                .find(home, entry)
-                .filter(|(file, attr)| self.is_worth_fetching(home, file, attr))
-            {
-                Some((file, attr)) => wanted.push(Wanted { file, attr, _room: room }),
-                None => *patience -= 1,
-            }
         }
         self.cache.set_cursor(self.now, (home, self.used.kind), cursor);
         cursor.left == 0
@@ -189,7 +194,14 @@ impl Choice<'_> {
                 && self.listing(file, attr.ino).is_none();
         }
         let keeps_atime = cache.has(features::ACCESSES) || !is_due(attr);
-        cache.opens_briefly(attr) && keeps_atime && cache.reading(self.now, attr.ino).is_none()
+        let comes_whole = cache.opens_briefly(attr) || is_medium(attr);
+        comes_whole && keeps_atime && cache.reading(self.now, attr.ino).is_none()
+    }
+
+    fn fits(&self, attr: &Attr, wanted: &[Wanted]) -> bool {
+        let all = wanted.iter().map(|wanted| &wanted.attr).chain([attr]);
+        !is_medium(attr)
+            || all.filter(|attr| is_medium(attr)).map(|attr| attr.size).sum::<u64>() <= self.bytes
     }
 
     /// A directory he must be allowed to search, too.
@@ -204,6 +216,10 @@ impl Choice<'_> {
     fn find(&self, directory: InodeNo, entry: &DirEntry) -> Option<(FileId, Attr)> {
         let (file, home) = self.cache.file_of(directory, &entry.name)?;
         Some((file, self.cache.attr_if_held(self.now, home)?))
+    }
+
+    fn entries(&self, file: &FileId, home: InodeNo, anew: bool) -> Option<Entries> {
+        Some(self.cache.in_order(home, self.listing(file, home)?, anew))
     }
 
     fn listing(&self, file: &FileId, home: InodeNo) -> Option<Arc<Vec<DirEntry>>> {

@@ -7,6 +7,9 @@ use super::*;
 use crate::fs::cache::Collecting;
 use crate::fs::cache::tests::{NOW, entry, node_with};
 
+/// Bytes of a file that comes whole only if that is asked for.
+const MEDIUM: u64 = 100_000;
+
 /// What a mount remembers of a node, and its room for fetching.
 struct Tree {
     cache: Arc<NodeCache>,
@@ -64,14 +67,16 @@ impl Tree {
 
     /// So many of a kind were fetched elsewhere, and are unused.
     fn lead(&self, kind: FileKind, count: usize) {
-        let numbers: Vec<_> = (10_000..).filter_map(InodeNo::new).take(count).collect();
-        self.cache.note_prefetched(kind, &numbers);
+        let fetched: Vec<_> =
+            (10_000..).take(count).map(|n| Attr { kind, ..file(n).attr }).collect();
+        self.cache.note_prefetched(&fetched);
     }
 
     /// For what is used in `directory`, which is the root or lies in it.
     fn choose(&self, directory: u64, used: &Entry, most: usize) -> Vec<u64> {
         let (reader, Self { cache, room }) = (&Request::unawaited(Caller::root()), self);
-        let choice = Choice { reader, cache, room, now: NOW, used: &used.attr, most };
+        let choice =
+            Choice { reader, cache, room, now: NOW, used: &used.attr, most, bytes: 2 * MEDIUM };
         let wanted = choice.make(place(directory), (directory != 1).then(|| place(1)));
         wanted.iter().map(|wanted| wanted.attr.ino.get()).collect()
     }
@@ -93,6 +98,16 @@ fn what_found_no_room_is_taken_next_time() {
 }
 
 #[test]
+fn medium_files_wait_for_room_unless_small_ones_are_read() {
+    for (size, expected) in [(MEDIUM, [vec![3, 4], vec![5, 6]]), (1, [vec![3, 4, 6], vec![]])] {
+        let tree = Tree::new();
+        let medium = (3..=5).map(|number| entry(number, MEDIUM));
+        tree.list(1, [large_file(2)].into_iter().chain(medium).chain([file(6)]));
+        assert_eq!([9, 9].map(|most| tree.choose(1, &entry(2, size), most)), expected);
+    }
+}
+
+#[test]
 fn directories_below_follow_depth_first_while_the_lead_is_short() {
     for (lead, expected) in [(FAR_LEAD - 1, vec![5, 31, 300, 40]), (FAR_LEAD, vec![5])] {
         let tree = Tree::new();
@@ -107,7 +122,7 @@ fn directories_below_follow_depth_first_while_the_lead_is_short() {
 fn a_directory_whose_listing_is_under_way_is_not_passed_over() {
     let tree = Tree::new();
     tree.list(1, [large_file(2), directory(3), directory(4)]).list(4, [file(40)]);
-    tree.cache.note_prefetched(FileKind::Directory, &[place(3).1]);
+    tree.cache.note_prefetched([&directory(3).attr]);
     assert!(tree.choose(1, &large_file(2), 9).is_empty());
     assert_eq!(tree.list(3, [file(30)]).choose(1, &large_file(2), 9), [30, 40]);
 }
