@@ -15,16 +15,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{FutureExt, join, poll_fn};
+use futures_util::future::{join, poll_fn};
 use mfs::clock::since_boot;
 use mfs::eager;
 use mfs::sync::Mutex;
-use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
+use mfs::types::{Access, Errno, FileId, FileName, InodeNo, NodeId, op};
 use tokio::sync::watch;
 
 use super::backing::Backing;
 use super::handle_map::{Detail, Fetched, Listed, OpenFile, OpenedHere, Opener};
 use super::listing::LISTING_STRETCH;
+use super::priming::{SPAN, Stretches};
 use super::process::Asker;
 use super::{MountedFs, Place, Request};
 
@@ -64,6 +65,9 @@ const MOMENT: Duration = Duration::from_millis(100);
 /// Looks at a directory of the own node before mfsd is asked for a lease on it: together they cost several times as much.
 const LOOKS: u32 = 64;
 
+/// How many more entries are to be fetched, and who is told of those that are there.
+type Wanted = (u32, Option<Stretches>);
+
 /// How often names of a directory were missed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Missed {
@@ -82,9 +86,19 @@ pub(super) struct Missed {
 /// The directory that was listed last, if that was only in part: the next time it goes on from there.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
-    last: Mutex<Option<(NodeId, FileId, Listed)>>,
+    last: Mutex<Option<Part>>,
     /// The directory whose listing goes on beside who reads it. Who watches this hears of each stretch that has come.
     pub(super) beside: watch::Sender<Option<InodeNo>>,
+}
+
+/// What was fetched of a directory.
+#[derive(Debug)]
+struct Part {
+    node: NodeId,
+    file: FileId,
+    listed: Listed,
+    /// When the last of it came.
+    at: Duration,
 }
 
 /// A listing goes on beside its reader until this is dropped.
@@ -188,6 +202,14 @@ impl Missed {
     }
 }
 
+// === impl Part ===
+
+impl Part {
+    fn is_of(&self, node: NodeId, file: &FileId) -> bool {
+        self.node == node && self.file == *file
+    }
+}
+
 // === impl Beside ===
 
 impl Drop for Beside {
@@ -208,6 +230,33 @@ impl MountedFs {
         place: &Place,
         add: fn(&mut Missed, Duration) -> Option<u32>,
     ) -> bool {
+        self.list_telling(request, (ino, place), add, None).await
+    }
+
+    /// The same for a name. The kernel is primed meanwhile if this goes on with the first listing, and names are missed so fast
+    /// that it would soon be anyway (`priming`).
+    async fn list_for(
+        self: &Arc<Self>,
+        request: &Request,
+        (ino, place): (InodeNo, &Place),
+        name: &FileName,
+    ) -> bool {
+        let is_fresh =
+            |part: &Part| part.is_of(place.node, &place.file) && since_boot() < part.at + SPAN;
+        if !self.unfinished.last.lock().as_ref().is_some_and(is_fresh) {
+            return self.list_ahead(request, ino, place, Missed::add).await;
+        }
+        let list = |told| self.list_telling(request, (ino, place), Missed::add, Some(told));
+        self.prime_beside(request.asker, (ino, place), name, list).await
+    }
+
+    async fn list_telling(
+        self: &Arc<Self>,
+        request: &Request,
+        (ino, place): (InodeNo, &Place),
+        add: fn(&mut Missed, Duration) -> Option<u32>,
+        told: Option<Stretches>,
+    ) -> bool {
         if self.has_missed(request.asker) {
             return false;
         }
@@ -218,16 +267,18 @@ impl MountedFs {
             return false;
         }
         let at_server = Place { backing, ..place.clone() };
+        // Of the later parts few are used in the seconds for which the kernel believes them.
+        let wanted = (entries, told.filter(|_| entries <= BET));
         if matches!(place.backing, Backing::Remote(_)) {
             // The later parts of a large directory take long, and hold few of the names that others want.
             let key = (place.node, place.home);
             let _flight = (entries <= BET).then(|| self.flights.try_begin(key));
-            return self.list_at(request, ino, &at_server, entries).await;
+            return self.list_at(request, ino, &at_server, wanted).await;
         }
         // It goes on by itself, so that what it opens is closed.
         let (fs, request) = (Arc::clone(self), request.clone());
         let listing =
-            tokio::spawn(async move { fs.list_at(&request, ino, &at_server, entries).await });
+            tokio::spawn(async move { fs.list_at(&request, ino, &at_server, wanted).await });
         matches!(tokio::time::timeout(LONGEST, listing).await, Ok(Ok(true)))
     }
 
@@ -245,12 +296,16 @@ impl MountedFs {
         request: &Request,
         ino: InodeNo,
         place: &Place,
+        name: &FileName,
     ) -> bool {
         // A walk through this node's tree was seen where its names were looked at (`glance`).
         let is_walked = matches!(place.backing, Backing::Remote(_))
             && self.cache.node(place.node).is_walked(since_boot(), place.home);
-        let add = if is_walked { Missed::add_all } else { Missed::add };
-        self.list_ahead(request, ino, place, add).await
+        if is_walked {
+            self.list_ahead(request, ino, place, Missed::add_all).await
+        } else {
+            self.list_for(request, (ino, place), name).await
+        }
     }
 
     /// Lists the directory in which the kernel has found a file of this node, if that is due. Whether it did.
@@ -268,7 +323,7 @@ impl MountedFs {
             return false;
         }
         match self.place(&request.origin(), at.parent, Errno::NotDir).await {
-            Ok(place) => self.list_ahead(request, at.parent, &place, Missed::add).await,
+            Ok(place) => self.list_for(request, (at.parent, &place), &at.name).await,
             Err(_) => false, // the kernel has forgotten it
         }
     }
@@ -282,7 +337,7 @@ impl MountedFs {
         (node, file): (NodeId, &FileId),
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         self.nodes.local(node)?;
-        self.unfinished.last.lock().as_ref().filter(|last| (last.0, &last.1) == (node, file))?;
+        self.unfinished.last.lock().as_ref().filter(|last| last.is_of(node, file))?;
         // Now: he may be answered before this begins.
         let (fs, request) = (Arc::clone(self), Request::of(asker));
         Some(async move {
@@ -310,14 +365,20 @@ impl MountedFs {
         })
     }
 
-    async fn list_at(&self, request: &Request, ino: InodeNo, place: &Place, entries: u32) -> bool {
+    async fn list_at(
+        &self,
+        request: &Request,
+        ino: InodeNo,
+        place: &Place,
+        wanted: Wanted,
+    ) -> bool {
         let attr = self.cache.node(place.node).attr_if_held(since_boot(), place.home);
         let here =
             OpenedHere::new(place.file.clone(), request.asker, attr).by(request.caller.clone());
         let (numbers, opener) = ((place.node, place.home, ino), Opener::Here(Box::new(here)));
         let open = OpenFile::new(numbers, place.backing.clone(), Access::Read, opener, None);
         // Who may not list it looks up one name after the other.
-        let is_listed = self.fetch_ahead(request.asker, place, &open, entries).await.is_ok();
+        let is_listed = self.fetch_ahead(request.asker, place, &open, wanted).await.is_ok();
         if let Some(number) = open.number()
             && let Err(error) =
                 open.backing.call(&request.origin(), op::Release { open: number }).await
@@ -333,16 +394,21 @@ impl MountedFs {
         asker: Asker,
         place: &Place,
         open: &OpenFile,
-        entries: u32,
+        (entries, told): Wanted,
     ) -> Result<(), Errno> {
         let cache = self.cache.node(place.node);
-        let is_same =
-            |(node, file, _): &mut (_, _, _)| (&*node, &*file) == (&place.node, &place.file);
-        let before = self.unfinished.last.lock().take_if(is_same).map(|(_, _, listed)| listed);
+        let is_same = |part: &mut Part| part.is_of(place.node, &place.file);
+        let before = self.unfinished.last.lock().take_if(is_same).map(|part| part.listed);
         let is_true = |listed: &Listed| {
             listed.collecting.as_ref().is_some_and(|so_far| cache.has_still(place.home, so_far))
         };
         let mut listed = before.filter(is_true).unwrap_or_default();
+        let tell = |listed: &Listed| {
+            if let Some((told, fetched)) = told.as_ref().zip(listed.fetched.as_ref()) {
+                told.add(&fetched.entries);
+            }
+        };
+        tell(&listed);
         let mut after = listed.fetched.as_ref().and_then(Fetched::last).unwrap_or(0);
         let mut stretch = self.ask_for(open, asker, after, Detail::Attributes).await?;
         for left in (0..entries.div_ceil(LISTING_STRETCH)).rev() {
@@ -358,17 +424,23 @@ impl MountedFs {
             // The home looks at the next stretch while this one is taken in, if the request leaves first.
             let mut asking = std::pin::pin!(self.ask_for(open, asker, next, Detail::Attributes));
             let asking = poll_fn(|context| eager::at_once(|| asking.as_mut().poll(context)));
-            let taking = self.take_in(open, asker, (after, stretch), &mut listed);
-            let taking = taking.inspect(|_| self.unfinished.beside.send_modify(|_| {}));
+            let taking = async {
+                self.take_in(open, asker, (after, stretch), &mut listed).await?;
+                self.unfinished.beside.send_modify(|_| {});
+                tell(&listed);
+                Ok(())
+            };
             let (asked, taken) = join(asking, taking).await;
             (after, stretch) = (next, taken.and(asked)?);
         }
         self.take_in(open, asker, (after, stretch), &mut listed).await?;
+        tell(&listed);
         if listed.fetched.as_ref().is_none_or(|fetched| fetched.end) {
             cache.has_listed(since_boot(), place.home);
             return Ok(());
         }
-        *self.unfinished.last.lock() = Some((place.node, place.file.clone(), listed));
+        *self.unfinished.last.lock() =
+            Some(Part { node: place.node, file: place.file.clone(), listed, at: since_boot() });
         Ok(())
     }
 }

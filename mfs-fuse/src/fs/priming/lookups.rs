@@ -19,7 +19,7 @@ const FEWEST: usize = 4 * TURN;
 const SHARE: usize = 16;
 
 /// Within this time: the kernel believes names for a few seconds, and who is slower would use few of them.
-const SPAN: Duration = Duration::from_secs(1);
+pub(in crate::fs) const SPAN: Duration = Duration::from_secs(1);
 
 /// How many directories are followed.
 const DIRECTORIES: usize = 8;

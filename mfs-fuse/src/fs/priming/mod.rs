@@ -8,8 +8,10 @@
 //! Lock order: `Priming::inner` and `Priming::lookups` are leaves.
 
 mod lookups;
+mod stretches;
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +19,11 @@ use futures_util::future::Either;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::op::DirEntry;
-use mfs::types::{Attr, FileKind, FileName, InodeNo};
+use mfs::types::{Attr, FileKind, FileName, InodeNo, NodeId};
 
 use self::lookups::Lookups;
+pub(super) use self::lookups::SPAN;
+pub(super) use self::stretches::Stretches;
 use super::attributed::Found;
 use super::cache::Reached;
 use super::handle_map::Fh;
@@ -88,10 +92,25 @@ impl MountedFs {
         };
         let range = self.priming.lookups.lock().begin(parent, listing.len())?;
         let (fs, name) = (Arc::clone(self), name.clone());
+        Some(Either::Right(async move {
+            fs.prime_with(asker, (node, parent, home), name, (listing, range)).await;
+        }))
+    }
+
+    /// Gives the kernel what it lacks of some entries of a directory, which has these numbers here and at its home. Whether that
+    /// was possible, and soon; else it may go on by itself.
+    async fn prime_with(
+        self: &Arc<Self>,
+        asker: Asker,
+        (node, parent, home): (NodeId, InodeNo, InodeNo),
+        name: FileName,
+        (listing, range): (Arc<Vec<DirEntry>>, Range<usize>),
+    ) -> bool {
+        let (fs, cache) = (Arc::clone(self), self.cache.node(node));
         let work = move || {
-            // It is not ended then, and so not tried again while these lookups go on.
+            // A batch is not ended then, and so not tried again while these lookups go on.
             if !asker.shares_directory() {
-                return;
+                return false;
             }
             // The kernel would wait with this name until its lookup is answered (fs/dcache.c, `d_alloc_parallel`).
             let is_lacking = |entry: &&DirEntry| {
@@ -102,11 +121,10 @@ impl MountedFs {
             let names = listing[range].iter().filter(is_lacking).map(|entry| entry.name.clone());
             fs.have_listed(Batch { parent, uid: asker.uid, names: names.collect() });
             fs.priming.lookups.lock().end(parent);
+            true
         };
-        Some(Either::Right(async move {
-            // It goes on by itself.
-            let _ = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(work)).await;
-        }))
+        let done = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(work)).await;
+        matches!(done, Ok(Ok(true)))
     }
 
     /// Blocks until the kernel has a batch, or cannot be given it, as after `umount -l`.
