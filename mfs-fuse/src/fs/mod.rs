@@ -21,6 +21,7 @@ mod bound;
 mod busy;
 pub mod cache;
 mod call_line;
+mod calls;
 mod compat;
 mod conflicts;
 mod creation;

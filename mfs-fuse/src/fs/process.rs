@@ -9,19 +9,16 @@
 use std::fs;
 use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
-use std::thread;
-use std::time::Duration;
 
 use mfs::procfs;
-use mfs::types::op::{LockFamily, LockHolder, Taking};
+use mfs::types::op::{LockFamily, Taking};
 use mfs::types::{Caller, Capabilities};
 use rustix::process::Pid;
 
-use super::call_line::{is_of_worker, names_a_path, opens_what_is_there, system_call};
+use super::job;
 use super::signals::Signals;
 use super::statuses::Statuses;
 use super::threads::{Thread, Threads, has_serials, serial_of};
-use super::{compat, job};
 
 /// Who asks, as the kernel's request says: identity and thread id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,42 +97,8 @@ const LENT: Capabilities =
 /// That of callers who make no file: the usual one, which a thread that serves files has already.
 pub(super) const USUAL_UMASK: u32 = 0o022;
 
-/// How often it is looked at once whether a thread that has asked sleeps already: it takes a microsecond, unless another
-/// thread has its processor.
-const FALLS_ASLEEP: usize = 20;
-
-/// The pause between further looks: that other thread may be this one, which comes first where both want to run.
-const LEFT_ALONE: Duration = Duration::from_micros(100);
-
-/// How often it is looked at all: 50 ms at least, in which it has its turn on all but hopeless machines.
-const MOST_LOOKS: usize = FALLS_ASLEEP + 500;
-
 /// Most ancestors looked at: a loop through a reused number must end.
 pub(super) const MAX_ANCESTORS: usize = 1_024;
-
-/// System calls by what they do with a name. `compat` must know each call that this file names.
-const OPENS: [i64; 4] = [libc::SYS_open, libc::SYS_creat, libc::SYS_openat, libc::SYS_openat2];
-const RENAMES: [i64; 3] = [libc::SYS_rename, libc::SYS_renameat, libc::SYS_renameat2];
-const MAKES: [i64; 6] = [
-    libc::SYS_mkdir,
-    libc::SYS_mkdirat,
-    libc::SYS_link,
-    libc::SYS_linkat,
-    libc::SYS_symlink,
-    libc::SYS_symlinkat,
-];
-const REMOVES: [i64; 3] = [libc::SYS_unlink, libc::SYS_unlinkat, libc::SYS_rmdir];
-
-/// Those that remove an extended attribute. The last is removexattrat.
-const REMOVES_XATTR: [i64; 4] =
-    [libc::SYS_removexattr, libc::SYS_lremovexattr, libc::SYS_fremovexattr, 466];
-
-/// Those that tell attributes.
-const LOOKS: [i64; 5] =
-    [libc::SYS_stat, libc::SYS_fstat, libc::SYS_lstat, libc::SYS_newfstatat, libc::SYS_statx];
-
-/// Those that list a directory.
-const LISTS: [i64; 2] = [libc::SYS_getdents, libc::SYS_getdents64];
 
 // === impl Asker ===
 
@@ -210,21 +173,7 @@ impl Asker {
         self.status().map(|status| (status.tgid, status.signals))
     }
 
-    /// Which system call of a lock the thread is in: fuser passes on no flag that tells flock(2) from
-    /// fcntl(2). Where it cannot be read, the lock is one of byte ranges, as on NFS, and the process's.
-    pub fn locks_by(self) -> (LockFamily, LockHolder) {
-        const OF_DESCRIPTIONS: [u64; 2] = [libc::F_OFD_SETLK as u64, libc::F_OFD_SETLKW as u64];
-        let call = (self.tid != 0).then(|| self.system_call()).flatten();
-        match call {
-            Some((libc::SYS_flock, _)) => (LockFamily::Flock, LockHolder::Description),
-            Some((libc::SYS_fcntl, command)) if OF_DESCRIPTIONS.contains(&command) => {
-                (LockFamily::Range, LockHolder::Description)
-            }
-            _ => (LockFamily::Range, LockHolder::Process),
-        }
-    }
-
-    /// The same, and who takes or releases it. `pid` is its process as the kernel's request has it: 0 for who unlocks or cannot be
+    /// [`Self::locks_by`], and who takes or releases it. `pid` is its process as the kernel's request has it: 0 for who unlocks or cannot be
     /// seen (fs/fuse/file.c, `fuse_setlk`).
     pub fn locks(self, pid: u32) -> (LockFamily, Taking) {
         let (family, by) = self.locks_by();
@@ -240,6 +189,11 @@ impl Asker {
         }
     }
 
+    /// Whether it is a thread of this process.
+    pub fn is_own(self) -> bool {
+        Path::new(&format!("/proc/self/task/{}", self.tid)).exists()
+    }
+
     /// The process of the thread, by its number; 0 if it cannot be seen.
     pub fn pid(self) -> u32 {
         self.thread().map(|thread| thread.pid).or_else(|| Some(self.status()?.tgid)).unwrap_or(0)
@@ -252,118 +206,6 @@ impl Asker {
         let Some(Thread { lasting, .. }) = self.thread() else { return read() };
         let number = lasting.namespace.get().copied().or_else(read)?;
         Some(*lasting.namespace.get_or_init(|| number))
-    }
-
-    /// Whether the thread is in rename(2). `false` also where it cannot be read.
-    pub fn is_in_rename(self) -> bool {
-        self.tid != 0 && self.system_call().is_some_and(|(call, _)| RENAMES.contains(&call))
-    }
-
-    /// Whether the thread is in open(2) or its like. `false` also where it cannot be read.
-    pub fn is_in_open(self) -> bool {
-        self.tid != 0 && self.system_call().is_some_and(|(call, _)| OPENS.contains(&call))
-    }
-
-    /// Whether the thread is in link(2). `false` also where it cannot be read.
-    pub fn is_in_link(self) -> bool {
-        matches!(self.own_call(), Some(libc::SYS_link | libc::SYS_linkat))
-    }
-
-    /// Whether the thread is in lseek(2). `false` also where it cannot be read.
-    pub fn is_in_seek(self) -> bool {
-        self.tid != 0 && self.system_call().is_some_and(|(call, _)| call == libc::SYS_lseek)
-    }
-
-    /// Whether the thread is in removexattr(2) or its like. Where that cannot be read: whether it is root, as the kernel lets nobody
-    /// else remove a file's capabilities.
-    pub fn may_remove_xattr(self) -> bool {
-        let call = (self.tid != 0).then(|| self.system_call()).flatten();
-        call.map_or(self.uid == 0, |(call, _)| REMOVES_XATTR.contains(&call))
-    }
-
-    /// Whether the thread opens, makes, renames or removes something, which tells it no attributes. `false` also where it cannot
-    /// be read.
-    pub fn only_uses_names(self) -> bool {
-        let calls = [&OPENS[..], &MAKES, &RENAMES, &REMOVES];
-        self.tid != 0
-            && self.system_call().is_some_and(|(call, _)| calls.iter().any(|of| of.contains(&call)))
-    }
-
-    /// Whether the thread is in getdents(2). `true` also where it cannot be read.
-    pub fn may_be_listing(self) -> bool {
-        self.tid == 0 || self.system_call().is_none_or(|(call, _)| LISTS.contains(&call))
-    }
-
-    /// The same, but `false` where it cannot be read.
-    pub fn is_listing(self) -> bool {
-        self.tid != 0 && self.system_call().is_some_and(|(call, _)| LISTS.contains(&call))
-    }
-
-    /// Whether the thread only wants to be told attributes, by stat(2) and its like; all else that has the kernel ask
-    /// for them goes on by what the kernel then knows. The threads of this process only want to be told.
-    pub fn only_looks(self) -> bool {
-        match self.system_call().filter(|_| self.tid != 0) {
-            Some((call, _)) => LOOKS.contains(&call),
-            None => self.is_own(),
-        }
-    }
-
-    /// Whether the thread is to be told attributes. `true` also where that cannot be read.
-    pub fn may_look(self) -> bool {
-        self.own_call().is_none_or(|call| LOOKS.contains(&call))
-    }
-
-    /// The number of its system call; `None` if it cannot be read, or the thread works for io_uring(7).
-    fn own_call(self) -> Option<i64> {
-        let line = (self.tid != 0).then(|| self.waits_in())??;
-        system_call(&line).filter(|_| !is_of_worker(&line)).map(|(call, _)| call)
-    }
-
-    /// Whether it is a thread of this process.
-    pub fn is_own(self) -> bool {
-        Path::new(&format!("/proc/self/task/{}", self.tid)).exists()
-    }
-
-    /// Whether others can list the directory in which the thread looks up a name: not if it may change that (fs/namei.c).
-    /// `false` also where it cannot be read.
-    pub fn shares_directory(self) -> bool {
-        self.only_looks() || self.waits_in().is_some_and(|line| opens_what_is_there(&line))
-    }
-
-    /// Whether the thread has found the file by a path, in a system call that looks it up once more after ESTALE.
-    pub fn goes_by_path(self) -> bool {
-        self.tid != 0 && self.waits_in().is_some_and(|line| names_a_path(&line))
-    }
-
-    /// Whether it is known not to have: ESTALE would go to its program.
-    pub fn goes_by_descriptor(self) -> bool {
-        self.own_call().is_some_and(|call| call != libc::SYS_io_uring_enter) && !self.goes_by_path()
-    }
-
-    /// The number of the system call, and its second argument.
-    fn system_call(self) -> Option<(i64, u64)> {
-        system_call(&self.waits_in()?)
-    }
-
-    /// The system call in which the thread waits for an answer (proc_pid_syscall(5)).
-    #[expect(clippy::disallowed_methods, reason = "the kernel tells nobody that a thread sleeps")]
-    fn waits_in(self) -> Option<String> {
-        static CALLS: Statuses = Statuses::new("syscall");
-        let look = || String::from_utf8(CALLS.read(self.tid)?).ok();
-        let mut line = look()?;
-        // It has asked, but does not sleep yet.
-        for looks in 0..MOST_LOOKS {
-            if !line.starts_with("running") {
-                break;
-            }
-            if looks < FALLS_ASLEEP {
-                thread::yield_now()
-            } else {
-                thread::sleep(LEFT_ALONE)
-            }
-            line = look()?;
-        }
-        Some(compat::translate(line, || fs::read(format!("/proc/{}/auxv", self.tid)).ok()))
     }
 
     /// The process of the thread; `None` if it cannot be seen.
