@@ -375,6 +375,16 @@ def medium(directory, inputs):
         yield f"{row}, client cold", timed(f"cd {directory} && {command} >/dev/null") / files
 
 
+def pictures(directory, _inputs):
+    """Files that take several messages each, and are over before the kernel reads far ahead."""
+    for kibibytes, files in [(300, 300), (900, 200), (3000, 150)]:
+        if not os.path.isdir(top := f"{directory}/{kibibytes}"):
+            run(f"mkdir {top} && head -c {kibibytes * files}k /dev/zero | split -b {kibibytes}k - {top}/", 180)
+        for row, command in [("cat", "cat *"), ("cat at random", "ls | shuf | xargs cat")]:
+            cool(directory)
+            yield f"{row}, one of {files} files of {kibibytes:,} KiB, client cold", timed(f"cd {top} && {command} >/dev/null") / files
+
+
 def links(directory, _inputs):
     """A job starts each program through several, as /bin and /lib are."""
     if not os.listdir(directory):
@@ -554,7 +564,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
-    "user": user, "calls": calls, "orders": orders}
+    "user": user, "calls": calls, "orders": orders, "pictures": pictures}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

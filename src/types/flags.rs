@@ -43,7 +43,7 @@ bitflags! {
         const BRIEF = 1 << 10;
         /// It is likely to be read to its end: a file of up to [`MAX_WHOLE`](crate::wire::MAX_WHOLE) bytes counts as a small one.
         const WHOLE = 1 << 11;
-        /// No program has asked for it yet: what goes with the answer leaves its time of access as it is.
+        /// No program has asked for it yet: what goes with the answer, or is read under its lease, leaves its time of access as it is.
         const AHEAD = 1 << 12;
         /// The client gives back the lease to open it unasked, if it holds that: it is about to write it.
         const RETURNS = 1 << 13;

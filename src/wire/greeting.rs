@@ -157,6 +157,8 @@ pub mod features {
     pub const RETURNS: u64 = 1 << 20;
     /// The server says when it is done with the earlier streams of a session.
     pub const DRAINS: u64 = 1 << 21;
+    /// The server leaves the time of access alone also when a file is read that was opened with `AHEAD` and leased.
+    pub const READS_AHEAD: u64 = 1 << 22;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -173,7 +175,8 @@ pub mod features {
         | SYNCS
         | WHOLE
         | ACCESSES
-        | RETURNS;
+        | RETURNS
+        | READS_AHEAD;
 }
 
 // === impl Versions ===

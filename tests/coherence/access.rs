@@ -11,6 +11,7 @@ use super::sweeps::{PREFETCHES, at_home};
 cases! {
     REMOTE:
         what_is_fetched_ahead_gets_a_new_time_when_it_is_read_and_only_then,
+        so_does_a_file_that_is_too_large_to_come_with_its_opening,
         a_change_right_after_a_reading_comes_after_its_new_time,
         backups_that_keep_the_times_find_files_fetched_ahead,
         a_remembered_file_gets_a_new_time_when_its_old_one_is_due,
@@ -61,15 +62,27 @@ impl Drop for Unread<'_, '_> {
 }
 
 fn what_is_fetched_ahead_gets_a_new_time_when_it_is_read_and_only_then(two: &Two<'_>) {
-    let (files, quiet) = (Unread::make(two, "{1..500}"), Quiet::mount(two));
-    let chosen = "cd disk && ls -U | head -n 300";
-    let line = format!("{chosen} | setpriv --reuid 1002 --regid 1002 --clear-groups xargs cat");
+    let (used, reports) = read_some(two, &Unread::make(two, "{1..500}"));
+    assert!(reports < used, "{reports} messages for {used} files");
+}
+
+/// It takes messages of its own, which would give it one.
+fn so_does_a_file_that_is_too_large_to_come_with_its_opening(two: &Two<'_>) {
+    let files = Unread::make(two, "{1..500}");
+    at_home(two, "truncate -s 300000 disk/*");
+    read_some(two, &files);
+}
+
+/// Reads 300 of them as another user; only these get new times. How many had been fetched ahead, and how many messages told of that.
+fn read_some(two: &Two<'_>, files: &Unread<'_, '_>) -> (u64, u64) {
+    let (quiet, chosen) = (Quiet::mount(two), "cd disk && ls -U | head -n 300");
+    let line =
+        format!("{chosen} | setpriv --reuid 1002 --regid 1002 --clear-groups xargs cat >/dev/null");
     let [fetched, used] = quiet.raised_by(&line, PREFETCHES);
     assert!(used > 100 && fetched > used, "{used} of {fetched} were used");
     files.are_read(&at_home(two, &format!("{chosen} | sort")));
     files.are_shown_by(&quiet);
-    let reports = quiet.counts("mfs_client_requests_sent_total")["NoteAccess"];
-    assert!(reports < used, "{reports} messages for {used} files");
+    (used, quiet.counts("mfs_client_requests_sent_total")["NoteAccess"])
 }
 
 /// If the change came first, the home would pass over the file.

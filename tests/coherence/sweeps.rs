@@ -22,6 +22,7 @@ cases! {
         a_large_directory_of_the_own_node_is_remembered_after_one_look,
         its_listing_goes_on_before_a_name_is_missed,
         the_kernel_is_primed_with_files_that_are_as_new_as_any,
+        it_is_primed_while_a_large_directory_is_listed,
         a_huge_directory_is_not_listed_for_some_of_its_names,
         who_reads_all_over_a_file_gets_it_by_few_messages,
         what_the_kernel_has_preloaded_is_as_new_as_its_file,
@@ -61,11 +62,11 @@ fn who_reads_file_after_file_finds_the_next_ones_there(two: &Two<'_>) {
     assert!(batched() > before, "the home took each by itself");
 }
 
-/// By name as a shell does, and by number as cp(1). Fetched as they are listed, a tenth of these would be there.
+/// By name as a shell does, and by number as cp(1). Fetched as they are listed, a sixth of these would be there.
 fn so_does_who_sorts_them(two: &Two<'_>) {
     at_home(two, "for n in $(seq 3000); do echo $n >$n; done && touch -a -d tomorrow *");
     for key in ["entry.name", "entry.inode()"] {
-        let sorted = format!("sorted(os.scandir(), key=lambda entry: {key})[:400]");
+        let sorted = format!("sorted(os.scandir(), key=lambda entry: {key})[:500]");
         let read =
             format!("all(entry.stat().st_size == len(open(entry).read()) for entry in {sorted})");
         let line = format!("python3 -I -c 'import os; assert {read}'");
@@ -101,14 +102,18 @@ fn medium_files_come_with_their_opening_if_they_are_read_to_their_ends(two: &Two
     }
 }
 
-/// The lead has 20 of these, which small files would exceed soon. Each is read as it is now, though it changes after it was fetched.
+/// Those that come with their opening and those that do not. Each is read as it is now, though it changes after it was fetched.
 fn many_of_them_are_fetched_ahead_but_few_in_vain(two: &Two<'_>) {
-    at_home(two, "head -c 40000000 /dev/urandom | split -b 100000");
-    let (quiet, line) = (Quiet::mount(two), "cat $(ls -U | head -n 250) | md5sum");
-    let [fetched, used] = quiet.raised_by(line, PREFETCHES);
-    assert!(used > 100 && fetched <= used + 21, "{used} of {fetched} were used");
-    at_home(two, "for name in *; do echo new 1<>$name; done");
-    assert_eq!(quiet.run("cat * | md5sum"), at_home(two, "cat * | md5sum"));
+    for size in [100_000, 300_000] {
+        at_home(two, &format!("head -c {} /dev/urandom | split -b {size} - {size}", 350 * size));
+        let (quiet, line) = (Quiet::mount(two), "cat $(ls -U | head -n 300) | md5sum");
+        let line = format!("test \"$({line})\" = '{}'", at_home(two, line));
+        let [fetched, used] = quiet.raised_by(&line, PREFETCHES);
+        assert!(used > 60 && fetched <= used + 48, "{size}: {used} of {fetched} were used");
+        at_home(two, "for name in *; do echo new 1<>$name; done");
+        assert_eq!(quiet.run("cat * | md5sum"), at_home(two, "cat * | md5sum"));
+        at_home(two, "rm *");
+    }
 }
 
 fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {
@@ -169,6 +174,23 @@ fn the_kernel_is_primed_with_files_that_are_as_new_as_any(two: &Two<'_>) {
         let line = format!("cd {directory} && python3 -I -c \"{program}\"");
         let [requests] = Quiet::mount_at(node, two).raised_by(&line, [REQUESTS]);
         assert!(requests < 900, "1,200 files of the {directory} node took {requests} requests");
+    }
+}
+
+/// Who knows the names has it listed by missing some. After the listing, priming would begin with his 188th lookup, so that each of the
+/// last hundred took a request. On a busy machine it may be given up: then a new mount tries again.
+fn it_is_primed_while_a_large_directory_is_listed(two: &Two<'_>) {
+    for (directory, node) in [("other", two.node_of_a()), ("own", two.home().0)] {
+        at_home(two, &format!("mkdir {directory} && cd {directory} && seq 3000 | xargs touch"));
+        eventually(&format!("priming of the {directory} node"), Duration::from_secs(120), || {
+            let quiet = Quiet::mount_at(node, two);
+            quiet.run(&format!("cd {directory} && stat -c %s $(seq 150) >/dev/null"));
+            let line = format!("cd {directory} && stat -c %s $(seq 2901 3000) >/dev/null");
+            let [requests] = quiet.raised_by(&line, [REQUESTS]);
+            let size = at_home(two, &format!("cd {directory} && echo >>2000 && stat -c %s 2000"));
+            assert_eq!(quiet.run(&format!("stat -c %s {directory}/2000")), size);
+            requests < 50
+        });
     }
 }
 

@@ -11,10 +11,11 @@ use mfs::client::Returns;
 use mfs::clock::since_boot;
 use mfs::types::op;
 use mfs::types::{Access, Attr, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags};
+use mfs::wire::features;
 use tokio::task::JoinSet;
 
 use super::backing::Backing;
-use super::cache::{NodeCache, Openings, may_end_medium};
+use super::cache::{NodeCache, Openings, fits_opening, may_end_medium};
 use super::flights::Flight;
 use super::growing::Following;
 use super::handle_map::{Fh, Handle, HandleMap, Leaving, OpenFile, OpenedHere, Opener};
@@ -92,9 +93,10 @@ impl MountedFs {
                 cache.note_miss(now, place.home);
                 OpenFlags::BRIEF
             }
-            Some(attr) if cache.opens_whole(now, &attr) => {
+            Some(attr) if cache.opens_medium(now, &attr) => {
                 cache.note_miss(now, place.home);
-                OpenFlags::BRIEF | OpenFlags::WHOLE
+                let is_whole = fits_opening(&attr) && cache.has(features::WHOLE);
+                if is_whole { OpenFlags::BRIEF | OpenFlags::WHOLE } else { OpenFlags::empty() }
             }
             Some(_) | None => OpenFlags::empty(),
         }
@@ -158,7 +160,15 @@ impl MountedFs {
             return data();
         }
         self.known_pages(fh, (offset, size), data)
+            .inspect(|given| self.note_given(fh, offset, given))
             .or_else(|| self.written_pages(fh, (offset, size)))
+    }
+
+    fn note_given(&self, fh: Fh, offset: u64, data: &Bytes) {
+        let given = offset..offset.saturating_add(data.len() as u64);
+        if let Some(open) = self.handles.find(fh).as_deref().and_then(Handle::as_open) {
+            self.cache.node(open.node).note_given(open.home, given);
+        }
     }
 
     /// Pages that the kernel has dropped because they were written here.

@@ -366,7 +366,9 @@ impl<T: Tree> Dispatch<T> {
         let Some(open) = session.opens.lock().find(open) else { return };
         let most = if hints.contains(OpenFlags::WHOLE) { MAX_WHOLE } else { MAX_OPENED };
         let length = u32::try_from(opened.entry.attr.size).ok().filter(|length| *length <= most);
-        let length = length.filter(|_| !hints.contains(OpenFlags::AHEAD) || T::keep_atime(&open));
+        // Also of one that is too long: its client reads that next.
+        let may_read = !hints.contains(OpenFlags::AHEAD) || T::keep_atime(&open);
+        let length = length.filter(|_| may_read);
         let Some(data) = length.and_then(|length| T::contents_of(&open, length)) else { return };
         // The reading may have changed the time of access, and a writer the length before there was a guard.
         if let Ok(attr) = T::attr_of_open(&open) {

@@ -69,6 +69,22 @@ impl NodeCache {
         });
     }
 
+    /// The same open was read at these offsets, before its answer was taken note of.
+    pub fn note_stretches(
+        &self,
+        now: Duration,
+        stamp: Stamp,
+        (ino, leases): (InodeNo, Leases),
+        stretches: &[(u64, Bytes)],
+    ) {
+        let room = self.room.load(Relaxed);
+        self.note(now, stamp, ino, leases & Leases::HANDLE, |memory| {
+            stretches
+                .iter()
+                .for_each(|(offset, data)| memory.add_contents(ino, *offset, data, room));
+        });
+    }
+
     /// A file was read; `stamp` is what [`Self::reading`] gave.
     pub fn note_data(&self, now: Duration, stamp: Stamp, ino: InodeNo, offset: u64, data: &Bytes) {
         let room = self.room.load(Relaxed);

@@ -31,6 +31,8 @@ pub(super) struct Contents {
     order: VecDeque<u64>,
     bytes: usize,
     pattern: Pattern,
+    /// So many bytes from the beginning on the kernel was given to keep, without a gap.
+    given: u64,
     /// Bytes without a hole, up to the next one (`holes`).
     pub(super) dense: Range<u64>,
     /// `None`: they have come without a change of the time of access.
@@ -43,7 +45,7 @@ impl Contents {
     /// Of a file of so many bytes, of which nothing was read yet.
     pub(super) fn new(end: u64) -> Self {
         let (pieces, order, pattern) = Default::default();
-        Self { end, pieces, order, bytes: 0, pattern, dense: 0..0, heard: None }
+        Self { end, pieces, order, bytes: 0, pattern, given: 0, dense: 0..0, heard: None }
     }
 
     /// About how many bytes they take.
@@ -125,6 +127,19 @@ impl Contents {
         }
     }
 
+    /// The kernel is given these bytes to keep. A file that is not small is forgotten when it has had all, one after the other: else
+    /// it would be in memory twice. Whether it is.
+    pub(super) fn note_given(&mut self, given: Range<u64>) -> bool {
+        if given.start <= self.given {
+            self.given = self.given.max(given.end);
+        }
+        let is_over = self.end > LARGE as u64 && self.given >= self.end;
+        if is_over {
+            self.clear();
+        }
+        is_over
+    }
+
     /// Forgets all of it.
     pub(super) fn clear(&mut self) {
         *self = Self { heard: self.heard, ..Self::new(self.end) };
@@ -200,6 +215,16 @@ mod tests {
     /// A page is missed, and no miss is ever too old to count.
     fn miss(contents: &mut Contents, at: u64, room: (usize, bool)) -> Plan {
         contents.plan(Duration::ZERO, (at, 4_096), room, &mut Tally::default())
+    }
+
+    #[test]
+    fn what_the_kernel_has_had_from_beginning_to_end_is_forgotten() {
+        let (half, end) = (LARGE as u64, 2 * LARGE as u64);
+        let mut contents = Contents::new(end);
+        contents.add(0, &vec![7; 2 * LARGE].into(), ROOM);
+        let given = [half..end, 0..half, half..end].map(|given| contents.note_given(given));
+        assert_eq!((given, contents.weight()), ([false, false, true], 0));
+        assert!(!Contents::new(half).note_given(0..half), "it would come by a message of its own");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! name of a few bytes would keep a message of a megabyte.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -326,6 +327,13 @@ impl Memory {
             if was_empty && contents.weight() > 0 {
                 line_up(&mut self.read, &self.files, ino);
             }
+            self.weigh(ino);
+        }
+    }
+
+    /// See [`Contents::note_given`].
+    pub(super) fn note_given(&mut self, ino: InodeNo, given: Range<u64>) {
+        if self.contents(ino).is_some_and(|contents| contents.note_given(given)) {
             self.weigh(ino);
         }
     }

@@ -56,7 +56,7 @@ pub(super) use self::absences::OldAbsences;
 pub use self::change::Changing;
 pub use self::deferred::Deferred;
 use self::handles::HandleRecall;
-pub(super) use self::medium::{is_medium, may_end_medium};
+pub(super) use self::medium::{Allowance, fits_opening, is_medium, may_end_medium};
 pub use self::names::NamedAt;
 use self::node::Outstanding;
 pub use self::node::{Collecting, NodeCache, Reached};

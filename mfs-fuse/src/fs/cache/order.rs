@@ -172,7 +172,7 @@ mod tests {
     /// Uses files whose names and numbers are these of each step. The orders that were taken up.
     fn orders(
         guess: &mut Guess,
-        (name, number): (fn(u64) -> u64, fn(u64) -> u64),
+        [name, number]: [fn(u64) -> u64; 2],
         is_missed: impl Fn(u64) -> bool,
     ) -> Vec<Order> {
         let take = |step| {
@@ -187,15 +187,15 @@ mod tests {
     #[test]
     fn it_follows_who_misses() {
         let (mut guess, all) = (Guess::default(), |_| true);
-        assert_eq!(orders(&mut guess, (scrambled, scrambled), all), []);
-        assert_eq!(orders(&mut guess, (|step| step, scrambled), all), [Order::Names]);
-        assert_eq!(orders(&mut guess, (scrambled, scrambled), all), [Order::Listed]);
-        assert_eq!(orders(&mut guess, (scrambled, |step| step), all), [Order::Numbers]);
+        assert_eq!(orders(&mut guess, [scrambled, scrambled], all), []);
+        assert_eq!(orders(&mut guess, [|step| step, scrambled], all), [Order::Names]);
+        assert_eq!(orders(&mut guess, [scrambled, scrambled], all), [Order::Listed]);
+        assert_eq!(orders(&mut guess, [scrambled, |step| step], all), [Order::Numbers]);
     }
 
     #[test]
     fn an_order_that_serves_is_kept() {
         let seldom = |step| step % 16 == 0;
-        assert_eq!(orders(&mut Guess::default(), (|step| step, scrambled), seldom), []);
+        assert_eq!(orders(&mut Guess::default(), [|step| step, scrambled], seldom), []);
     }
 }

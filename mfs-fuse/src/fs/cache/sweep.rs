@@ -54,7 +54,7 @@ pub(super) struct Sweep {
     /// And of directories, which have a lead of their own: files are found by their listings.
     directories: HashSet<InodeNo>,
     /// Those of the files that are not small.
-    pub(super) whole: Lead,
+    pub(super) medium: Lead,
     /// By directory and by the kind of what is fetched there, with when they were moved last.
     places: HashMap<(InodeNo, FileKind), (Cursor, Duration)>,
     /// By that kind.
@@ -115,7 +115,7 @@ impl Sweep {
             // He may not come to these for long, and they would take up the lead.
             self.files.retain(|other| *other == file);
             self.directories.retain(|other| *other == file);
-            self.whole = Lead::default();
+            self.medium = Lead::default();
         }
     }
 
@@ -140,7 +140,7 @@ impl Sweep {
         if self.files.contains(&file) {
             // Some of them will never be used, and would take the place of those that are.
             self.files.clear();
-            (self.whole, self.short_until) = (Lead::default(), now + PAUSE);
+            (self.medium, self.short_until) = (Lead::default(), now + PAUSE);
         }
     }
 
@@ -222,7 +222,7 @@ impl NodeCache {
         let sweep = &mut self.inner.lock().sweep;
         for attr in files {
             sweep.spend(attr.kind, attr.ino);
-            sweep.whole.add(attr);
+            sweep.medium.add(attr);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Fetching ahead of who reads his way through a tree (`cache::sweep`): the small files and directories that he is likely to want
+//! Fetching ahead of who reads his way through a tree (`cache::sweep`): the small and medium files and the directories that he is likely to want
 //! next (`choice`). Many are asked for together, by the messages that he would have caused one after the other; what comes is
 //! remembered as if he had.
 //!
@@ -6,6 +6,7 @@
 //! node (dfsa=1) directories alone: no file of it is ever missed.
 
 mod choice;
+mod stretches;
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use tokio::sync::Semaphore;
 
 use self::choice::{Choice, Wanted};
 use super::backing::Backing;
-use super::cache::{Collecting, Reached, is_medium};
+use super::cache::{Collecting, Reached, fits_opening, is_medium};
 use super::handle_map::{Fh, Opener};
 use super::io::is_due;
 use super::listing::whole;
@@ -109,8 +110,8 @@ impl MountedFs {
         let backing = self.nodes.backing_of(node, &file).ok();
         let Some(backing) = backing.and_then(|backing| backing.at_server()) else { return };
         let room = &self.prefetches.0;
-        let bytes = cache.room_for_whole(now);
-        let choice = Choice { reader, cache: &cache, room, now, used: &used, most, bytes };
+        let medium = cache.allowance(now);
+        let choice = Choice { reader, cache: &cache, room, now, used: &used, most, medium };
         let mut wanted = choice.make((file, directory), parent_of(directory));
         // Below an overlay of the own node may lie files that are used directly.
         wanted.retain(|wanted| {
@@ -148,9 +149,13 @@ impl MountedFs {
         } else {
             let (open, mut flags) = (backing.new_open(), flags | OpenFlags::BRIEF);
             flags.set(OpenFlags::AHEAD, cache.has(features::ACCESSES) && is_due(&wanted.attr));
-            flags.set(OpenFlags::WHOLE, is_medium(&wanted.attr));
+            flags.set(OpenFlags::WHOLE, is_medium(&wanted.attr) && fits_opening(&wanted.attr));
             let call = op::Open { file, open, access: Access::Read, flags, proof: None };
-            self.open_to_remember(&cache, backing, &origin, call).await;
+            if fits_opening(&wanted.attr) {
+                self.open_to_remember(&cache, backing, &origin, call).await;
+            } else {
+                stretches::fetch(&cache, (backing, &origin), call, wanted.attr.size).await;
+            }
         }
         self.cache.trim();
     }

@@ -13,7 +13,9 @@ use mfs::wire::features;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::fs::Request;
-use crate::fs::cache::{Cursor, Entries, NodeCache, Reached, Trail, Visit, is_medium};
+use crate::fs::cache::{
+    Allowance, Cursor, Entries, NodeCache, Reached, Trail, Visit, fits_opening, is_medium,
+};
 use crate::fs::io::is_due;
 use crate::fs::listing::SMALL_DIRECTORY;
 use crate::fs::rights::{is_allowed, is_entitled};
@@ -49,8 +51,8 @@ pub(super) struct Choice<'a> {
     pub(super) used: &'a Attr,
     /// How many are earned.
     pub(super) most: usize,
-    /// How many bytes those may have together that are not small (`cache::medium`).
-    pub(super) bytes: u64,
+    /// How much of those may be files that are not small (`cache::medium`).
+    pub(super) medium: Allowance,
 }
 
 /// A file or directory that is to be fetched.
@@ -193,15 +195,21 @@ impl Choice<'_> {
                 && attr.ino != self.used.ino
                 && self.listing(file, attr.ino).is_none();
         }
-        let keeps_atime = cache.has(features::ACCESSES) || !is_due(attr);
-        let comes_whole = cache.opens_briefly(attr) || is_medium(attr);
-        comes_whole && keeps_atime && cache.reading(self.now, attr.ino).is_none()
+        // What the home needs to send it all, and to leave its time of access alone.
+        let (comes, keeps_atime) = match (is_medium(attr), fits_opening(attr)) {
+            (false, _) => (cache.opens_briefly(attr), features::ACCESSES),
+            (true, true) => (cache.has(features::WHOLE), features::ACCESSES),
+            (true, false) => (cache.has(features::BRIEF), features::READS_AHEAD),
+        };
+        let keeps_atime = cache.has(keeps_atime) || !is_due(attr);
+        comes && keeps_atime && cache.reading(self.now, attr.ino).is_none()
     }
 
     fn fits(&self, attr: &Attr, wanted: &[Wanted]) -> bool {
-        let all = wanted.iter().map(|wanted| &wanted.attr).chain([attr]);
+        let others = wanted.iter().map(|wanted| &wanted.attr).filter(|other| is_medium(other));
         !is_medium(attr)
-            || all.filter(|attr| is_medium(attr)).map(|attr| attr.size).sum::<u64>() <= self.bytes
+            || (others.clone().count() < self.medium.files
+                && others.map(|other| other.size).sum::<u64>() + attr.size <= self.medium.bytes)
     }
 
     /// A directory he must be allowed to search, too.

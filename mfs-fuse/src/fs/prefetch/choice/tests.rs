@@ -42,7 +42,8 @@ fn place(number: u64) -> (FileId, InodeNo) {
 
 impl Tree {
     fn new() -> Self {
-        let cache = node_with(features::BRIEF | features::LISTS | features::ACCESSES);
+        let cache =
+            node_with(features::BRIEF | features::LISTS | features::ACCESSES | features::WHOLE);
         Self { cache, room: Arc::new(Semaphore::new(100)) }
     }
 
@@ -75,8 +76,8 @@ impl Tree {
     /// For what is used in `directory`, which is the root or lies in it.
     fn choose(&self, directory: u64, used: &Entry, most: usize) -> Vec<u64> {
         let (reader, Self { cache, room }) = (&Request::unawaited(Caller::root()), self);
-        let choice =
-            Choice { reader, cache, room, now: NOW, used: &used.attr, most, bytes: 2 * MEDIUM };
+        let medium = Allowance { files: 9, bytes: 2 * MEDIUM };
+        let choice = Choice { reader, cache, room, now: NOW, used: &used.attr, most, medium };
         let wanted = choice.make(place(directory), (directory != 1).then(|| place(1)));
         wanted.iter().map(|wanted| wanted.attr.ino.get()).collect()
     }
