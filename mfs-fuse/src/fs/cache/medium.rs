@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lead_is_what_was_read_in_half_a_second_at_most() {
+    fn the_lead_follows_how_fast_files_are_read() {
         let lead = |milliseconds_each: u32| {
             let (mut medium, each) =
                 (Medium::default(), Duration::from_millis(1) * milliseconds_each);
