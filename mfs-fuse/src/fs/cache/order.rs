@@ -95,6 +95,11 @@ impl Guess {
         is_other
     }
 
+    /// Whether an entry of that kind was used there lately.
+    pub(super) fn has_seen(&self, directory: (InodeNo, FileKind)) -> bool {
+        self.last.contains_key(&directory)
+    }
+
     /// What was kept of a directory.
     pub(super) fn sorted(&self, directory: InodeNo) -> Option<&Entries> {
         self.sorted.get(&directory)

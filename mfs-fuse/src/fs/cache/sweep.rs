@@ -141,6 +141,9 @@ impl Sweep {
             // Some of them will never be used, and would take the place of those that are.
             self.files.clear();
             (self.medium, self.short_until) = (Lead::default(), now + PAUSE);
+            // Back to the reader: else each loss would add a short lead to the long one, and all be pushed out before he comes.
+            self.places.retain(|directory, _| self.guess.has_seen(*directory));
+            self.trails.remove(&FileKind::Regular);
         }
     }
 
@@ -319,6 +322,20 @@ mod tests {
         sweep.lose(PAUSE, InodeNo::new(201).unwrap());
         assert_eq!(read(&mut sweep, PAUSE, 1_001..=2_000).0, 1);
         assert!(sweep.files.len() <= SHORT_LEAD, "{}", sweep.files.len());
+    }
+
+    #[test]
+    fn after_a_loss_the_directories_ahead_are_considered_anew() {
+        let (mut sweep, file) = (Sweep::default(), InodeNo::FIRST);
+        let [own, ahead] = [7, 8].map(|number| (InodeNo::new(number).unwrap(), FileKind::Regular));
+        let name = mfs::types::FileName::parse(&b"f"[..]).unwrap();
+        sweep.note_order(&NamedAt { parent: own.0, home: own.0, name }, file, own.1);
+        sweep
+            .places
+            .extend([own, ahead].map(|place| (place, (Cursor { next: 9, left: 0 }, PAUSE))));
+        sweep.spend(FileKind::Regular, file);
+        sweep.lose(PAUSE, file);
+        assert_eq!(sweep.places.keys().collect::<Vec<_>>(), [&own]);
     }
 
     #[test]
