@@ -25,7 +25,7 @@ const ENOUGH: u8 = 8;
 /// Credit is gone when none was earned for so long.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Most files, and most bytes, that are fetched ahead and not used yet. Who picks his files at random has no more fetched in vain.
+/// Most files, and most bytes, that are fetched ahead and not used yet. Who picks his files at random seldom makes room for more.
 const LEAD: (usize, u64) = (16, 2 * LARGEST);
 
 /// After so long a file that was read counts half. The lead is no larger than what counts, so that on a slow link recalls do not wait
