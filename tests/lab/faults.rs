@@ -51,3 +51,22 @@ fn a_node_that_is_off_cannot_be_killed_again() {
     lab.node(1).start();
     assert_eq!(lab.node(1).run("hostname"), "n1");
 }
+
+/// A signal is given to the first thread, which here takes none while its child lives (clone3(2), `CLONE_VFORK`).
+#[test]
+fn a_node_stands_still_when_it_has_been_stopped() {
+    let lab = Setup::nodes(1).bare().up();
+    let node = lab.node(1);
+    let program = "import ctypes, os, signal, struct, time
+def call(name):
+    with open('/proc/self/comm', 'w') as file: file.write(name)
+call('mfsd')
+if not ctypes.CDLL(None).syscall(435, struct.pack('8Q', 0x4000, 0, 0, 0, signal.SIGCHLD, 0, 0, 0), 64):
+    call('child'); print('begun', flush=True); time.sleep(2); os._exit(0)
+input()";
+    node.run_paused(program, &[], || {
+        node.stop();
+        let state = node.run("ps -C mfsd -o state=; kill -CONT $(pgrep -x mfsd)");
+        assert_eq!(state, "T");
+    });
+}

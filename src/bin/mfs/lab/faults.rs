@@ -19,7 +19,7 @@ use super::switch;
 /// The process of a mount, by the names that the kernel keeps; mount(8) calls it by the second one.
 const MOUNTS: [&str; 2] = ["mfs-fuse", "mount.mfs"];
 
-/// How long a killed daemon may take to be gone.
+/// How long a killed daemon may take to be gone, and a stopped one to stand still.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Cuts the power of a node.
@@ -48,13 +48,18 @@ pub(super) fn kill_daemon(lab: &Lab, node: LabNode) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops the daemon and the mount of a node, as if its machine hung.
+/// Stops the daemon and the mount of a node, as if its machine hung; returns when they stand still.
 pub(super) fn stop(lab: &Lab, node: LabNode) -> anyhow::Result<()> {
     let processes = ours(&lab.running(node)?);
     if processes.is_empty() {
         bail!("neither mfsd nor mfs-fuse runs on {node}");
     }
     processes.iter().try_for_each(|process| process.signal(Signal::STOP))?;
+    if !processes.iter().all(|process| process.still_within(PATIENCE)) {
+        bail!(
+            "mfsd or mfs-fuse on {node} does not stand still after SIGSTOP: mfs lab start {node} lets them go on"
+        );
+    }
     Ok(())
 }
 
@@ -68,7 +73,8 @@ pub(super) fn start(lab: &Lab, node: LabNode) -> anyhow::Result<()> {
     if lab.settings.bare {
         return Ok(());
     }
-    for process in ours(&init).iter().filter(|process| process.is_stopped()) {
+    // All of them: it also takes back a stop that has not taken hold yet.
+    for process in ours(&init) {
         process.signal(Signal::CONT)?;
     }
     daemon::see_to(lab, node, &init, &progress)?;

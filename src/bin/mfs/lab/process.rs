@@ -9,6 +9,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use serde::{Deserialize, Serialize};
 
+/// How often a process that is to stop is looked at: only its parent is told.
+const LOOK: Duration = Duration::from_millis(2);
+
 /// A process that runs, held by a descriptor that never means another one.
 #[derive(Debug)]
 pub(super) struct Process {
@@ -96,14 +99,23 @@ impl Process {
         Some(Stamp { pid: self.id(), started })
     }
 
-    /// Whether it is stopped by a signal.
+    /// Whether it is stopped by a signal: a thread has taken that, and no other is still on its way there. One that
+    /// waits in the kernel stops before it returns.
     pub(super) fn is_stopped(&self) -> bool {
-        mfs::procfs::read(format!("/proc/{}/stat", self.id()))
-            .ok()
-            .and_then(|text| {
-                text.rsplit_once(')').map(|(_, rest)| rest.trim_start().starts_with('T'))
-            })
-            .unwrap_or(false)
+        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
+        let state = |thread: fs::DirEntry| {
+            let text = mfs::procfs::read(thread.path().join("stat")).ok()?;
+            text.rsplit_once(')')?.1.trim_start().chars().next()
+        };
+        let states: Vec<_> = threads.flatten().filter_map(state).collect();
+        states.contains(&'T') && !states.contains(&'R')
+    }
+
+    /// Waits until it is stopped or has ended, at most this long. The kernel gives a signal to one thread, and the
+    /// others work on until that one gets a processor.
+    pub(super) fn still_within(&self, patience: Duration) -> bool {
+        let looks = patience.as_millis() / LOOK.as_millis();
+        (0..=looks).any(|_| self.is_stopped() || self.gone_within(LOOK))
     }
 
     /// Sends a signal; says nothing when it has ended meanwhile.
