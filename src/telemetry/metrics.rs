@@ -234,7 +234,7 @@ metrics! {
     /// Requests of the kernel that could have been so answered, and for which a node that grants leases was asked.
     MOUNT_CACHE_MISSES: Family<{ REMEMBERED.len() }> = "mfs_mount_cache_misses_total",
         Counter, Count, Experimental, Mount, "request" in REMEMBERED;
-    /// Small files and directories of other nodes that were fetched before a program wanted them.
+    /// Files and directories that were fetched before a program wanted them.
     MOUNT_PREFETCHES: Counter = "mfs_mount_prefetches_total",
         Counter, Count, Experimental, Mount;
     /// Those of them that a program has wanted then.

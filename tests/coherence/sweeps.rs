@@ -16,6 +16,7 @@ cases! {
         nothing_is_fetched_ahead_while_nothing_may_be_remembered,
         medium_files_come_with_their_opening_if_they_are_read_to_their_ends,
         many_of_them_are_fetched_ahead_but_few_in_vain,
+        what_is_written_while_it_is_fetched_ahead_is_read,
         who_lists_a_tree_finds_the_next_directories_there,
         so_does_who_lists_a_tree_of_his_own_node,
         a_walk_by_names_through_the_own_node_lists_its_directories,
@@ -114,6 +115,23 @@ fn many_of_them_are_fetched_ahead_but_few_in_vain(two: &Two<'_>) {
         assert_eq!(quiet.run("cat * | md5sum"), at_home(two, "cat * | md5sum"));
         at_home(two, "rm *");
     }
+}
+
+/// Written through another mount at different distances before its reader, so that this meets fetches at all their steps.
+fn what_is_written_while_it_is_fetched_ahead_is_read(two: &Two<'_>) {
+    at_home(two, "truncate -s 1100K $(seq 100 359)");
+    let program = format!(
+        "import os; names, written = os.listdir(), set()\n\
+        for at, name in enumerate(names):\n\
+        \x20if at > 100 and at % 3 == 0 and (ahead := names[at:][at % 20:][:1]): \
+            f = os.open('{}/' + ahead[0], os.O_WRONLY); os.pwrite(f, b'n', 0); os.pwrite(f, b'n', 1 << 20); os.close(f); \
+            written.update(ahead)\n\
+        \x20assert open(name, 'rb').read().count(b'n') == 2 * (name in written), name",
+        two.through("/mfs").display()
+    );
+    let line = format!("python3 -I -c \"{program}\"");
+    let [fetched, _] = Quiet::mount(two).raised_by(&line, PREFETCHES);
+    assert!(fetched > 0, "nothing was fetched ahead");
 }
 
 fn who_lists_a_tree_finds_the_next_directories_there(two: &Two<'_>) {

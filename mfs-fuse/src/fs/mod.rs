@@ -18,6 +18,7 @@ mod attributes;
 pub mod backing;
 mod backlog;
 mod bound;
+mod brief;
 mod busy;
 pub mod cache;
 mod call_line;

@@ -17,8 +17,7 @@ use mfs::clock::since_boot;
 use mfs::types::op;
 use mfs::types::{Access, Attr, Errno, FileKind, InodeNo, OpenFlags};
 
-use super::backing::{Backing, Origin};
-use super::cache::NodeCache;
+use super::brief;
 use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
 use super::io::Keeps;
@@ -136,23 +135,6 @@ impl MountedFs {
         let (origin, cache) = (open.origin(asker), self.cache.node(open.node));
         let (number, flags) = (open.backing.new_open(), OpenFlags::BRIEF);
         let call = op::Open { file, open: number, access: Access::Read, flags, proof: None };
-        self.open_to_remember(&cache, &open.backing, &origin, call).await;
-    }
-
-    /// Opens a file briefly, for what may be remembered then.
-    pub(super) async fn open_to_remember(
-        &self,
-        cache: &NodeCache,
-        backing: &Backing,
-        origin: &Origin<'_>,
-        call: op::Open,
-    ) {
-        let (stamp, open, flags) = (cache.stamp(), call.open, call.flags);
-        let answer = backing.call_leased(origin, call).await;
-        cache.note_open(since_boot(), stamp, (origin.caller.uid, flags), &answer);
-        if answer.result.is_ok_and(|opened| !opened.closed) {
-            // Nobody hears of an error: it is gone either way.
-            let _ = backing.call(origin, op::Release { open }).await;
-        }
+        brief::open(&cache, (&open.backing, &origin), call, None).await;
     }
 }

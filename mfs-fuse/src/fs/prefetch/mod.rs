@@ -6,7 +6,6 @@
 //! node (dfsa=1) directories alone: no file of it is ever missed.
 
 mod choice;
-mod stretches;
 
 use std::sync::Arc;
 
@@ -18,6 +17,7 @@ use tokio::sync::Semaphore;
 
 use self::choice::{Choice, Wanted};
 use super::backing::Backing;
+use super::brief;
 use super::cache::{Collecting, Reached, fits_opening, is_medium};
 use super::handle_map::{Fh, Opener};
 use super::io::is_due;
@@ -151,11 +151,8 @@ impl MountedFs {
             flags.set(OpenFlags::AHEAD, cache.has(features::ACCESSES) && is_due(&wanted.attr));
             flags.set(OpenFlags::WHOLE, is_medium(&wanted.attr) && fits_opening(&wanted.attr));
             let call = op::Open { file, open, access: Access::Read, flags, proof: None };
-            if fits_opening(&wanted.attr) {
-                self.open_to_remember(&cache, backing, &origin, call).await;
-            } else {
-                stretches::fetch(&cache, (backing, &origin), call, wanted.attr.size).await;
-            }
+            let by_stretches = (!fits_opening(&wanted.attr)).then_some(wanted.attr.size);
+            brief::open(&cache, (backing, &origin), call, by_stretches).await;
         }
         self.cache.trim();
     }
