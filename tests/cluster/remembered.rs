@@ -74,14 +74,25 @@ fn ten_thousand_files_that_nobody_changed_are_looked_at_and_read_again_without_a
 /// A file that finds no room among the guarded ones takes three requests, and more than half of these would not.
 #[test]
 fn more_files_than_may_be_guarded_take_one_request_each_and_are_never_old() {
+    reads_more_than_may_be_guarded(100);
+}
+
+/// Fetched far ahead of their reader, those that find no room would be recalled unused, and take two requests.
+#[test]
+fn so_do_those_of_one_directory() {
+    reads_more_than_may_be_guarded(1);
+}
+
+fn reads_more_than_may_be_guarded(directories: u32) {
+    let files = 4_000 / directories;
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.kill_daemon();
     n2.run("ulimit -n 8192; mfsd --detach </dev/null >>/run/mfs/mfsd.log 2>&1 & sleep 0.1");
     let write = |word: &str| {
         n2.run(&format!(
-            "for d in $(seq 100); do mkdir -p /srv/d/$d && cd /srv/d/$d
-               for f in $(seq 40); do echo {word} 1<>$f; done; done; touch -a -d tomorrow /srv/d/*/*"
+            "for d in $(seq {directories}); do mkdir -p /srv/d/$d && cd /srv/d/$d
+               for f in $(seq {files}); do echo {word} 1<>$f; done; done; touch -a -d tomorrow /srv/d/*/*"
         ))
     };
     write("old");

@@ -95,6 +95,11 @@ impl Guess {
         is_other
     }
 
+    /// Whether none of the last 32 uses was missed.
+    pub(super) const fn serves(&self) -> bool {
+        self.missed == 0
+    }
+
     /// Whether an entry of that kind was used there lately.
     pub(super) fn has_seen(&self, directory: (InodeNo, FileKind)) -> bool {
         self.last.contains_key(&directory)

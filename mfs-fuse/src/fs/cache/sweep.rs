@@ -33,6 +33,10 @@ const MOST_CREDIT: usize = 64;
 /// Most that are fetched and not used yet, for a [`PAUSE`] after the home has recalled such a one: it may have no room for more.
 const SHORT_LEAD: usize = 64;
 
+/// The same while their reader misses none. A home that is short of leases spares only the newest
+/// (`rpc::coherence::guards::order` of mfsd: so many if it has room for 16,384).
+const LONG_LEAD: usize = 1_024;
+
 /// A sweep is over when nothing has shown it for so long.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -47,6 +51,8 @@ pub(super) struct Sweep {
     seen: Duration,
     /// Until when the lead is short.
     short_until: Duration,
+    /// The reader's order was known when it became so; what he has missed since says nothing of that.
+    was_followed: bool,
     /// What was missed, and has not been used yet.
     missed: HashSet<InodeNo>,
     /// The same of files that were fetched ahead.
@@ -130,7 +136,14 @@ impl Sweep {
         }
         let earned = if was_missed { EARNED.0 } else { EARNED.1 };
         (self.credit, self.seen) = (MOST_CREDIT.min(self.credit + earned), now);
-        let lead = if now < self.short_until && !is_directory { SHORT_LEAD } else { usize::MAX };
+        let lead = if now < self.short_until && !is_directory {
+            SHORT_LEAD
+        } else if is_file && self.guess.serves() {
+            LONG_LEAD
+        } else {
+            // Who reads in an order that is not known finds the more, the more of his directory is there.
+            usize::MAX
+        };
         let most = self.credit.min(lead.saturating_sub(self.files.len()));
         if was_missed || most >= BATCH.1 { most.min(BATCH.0) } else { 0 }
     }
@@ -140,9 +153,13 @@ impl Sweep {
         if self.files.contains(&file) {
             // Some of them will never be used, and would take the place of those that are.
             self.files.clear();
+            self.was_followed =
+                self.guess.serves() || (self.was_followed && now < self.short_until);
             (self.medium, self.short_until) = (Lead::default(), now + PAUSE);
             // Back to the reader: else each loss would add a short lead to the long one, and all be pushed out before he comes.
-            self.places.retain(|directory, _| self.guess.has_seen(*directory));
+            // Not in the directory of who has no order that is known: any place is as good for him.
+            let stays = |directory| !self.was_followed && self.guess.has_seen(directory);
+            self.places.retain(|directory, _| stays(*directory));
             self.trails.remove(&FileKind::Regular);
         }
     }
@@ -315,6 +332,13 @@ mod tests {
     }
 
     #[test]
+    fn the_lead_stops_growing_while_nothing_is_missed() {
+        let mut sweep = Sweep::default();
+        assert_eq!(read(&mut sweep, PAUSE, 1..=4_000).0, 65);
+        assert!((LONG_LEAD / 2..=LONG_LEAD).contains(&sweep.files.len()), "{}", sweep.files.len());
+    }
+
+    #[test]
     fn the_lead_is_short_once_something_was_recalled_unused() {
         let mut sweep = Sweep::default();
         read(&mut sweep, PAUSE, 1..=200);
@@ -325,17 +349,19 @@ mod tests {
     }
 
     #[test]
-    fn after_a_loss_the_directories_ahead_are_considered_anew() {
-        let (mut sweep, file) = (Sweep::default(), InodeNo::FIRST);
+    fn after_a_loss_fetching_goes_back_to_the_reader_as_far_as_his_place_is_known() {
         let [own, ahead] = [7, 8].map(|number| (InodeNo::new(number).unwrap(), FileKind::Regular));
-        let name = mfs::types::FileName::parse(&b"f"[..]).unwrap();
-        sweep.note_order(&NamedAt { parent: own.0, home: own.0, name }, file, own.1);
-        sweep
-            .places
-            .extend([own, ahead].map(|place| (place, (Cursor { next: 9, left: 0 }, PAUSE))));
-        sweep.spend(FileKind::Regular, file);
-        sweep.lose(PAUSE, file);
-        assert_eq!(sweep.places.keys().collect::<Vec<_>>(), [&own]);
+        for (misses, kept) in [(false, &[][..]), (true, &[&own])] {
+            let (mut sweep, file) = (Sweep::default(), InodeNo::FIRST);
+            let name = mfs::types::FileName::parse(&b"f"[..]).unwrap();
+            sweep.missed.extend(misses.then_some(file));
+            sweep.note_order(&NamedAt { parent: own.0, home: own.0, name }, file, own.1);
+            let at_its_end = (Cursor { next: 9, left: 0 }, PAUSE);
+            sweep.places.extend([own, ahead].map(|place| (place, at_its_end)));
+            sweep.spend(FileKind::Regular, file);
+            sweep.lose(PAUSE, file);
+            assert_eq!(sweep.places.keys().collect::<Vec<_>>(), kept);
+        }
     }
 
     #[test]
