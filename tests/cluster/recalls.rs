@@ -101,6 +101,38 @@ for _ in range(5):
 sys.exit(wrong != 0)
 "#;
 
+/// With `replace`, files of one directory take the names of others. Else these get further names, while other processes have the
+/// kernel believe all of them, and keep their directories locked so that it is late to forget them.
+const LINKS: &str = r#"
+import os, random, sys, time
+os.chdir("/mfs/n3/data")
+name = lambda: "%s/%s" % (random.choice("pq"), random.choice("ab"))
+new = lambda: "r/%d" % random.randrange(4)
+own = lambda directory: "%s/%d" % (directory, os.getpid())
+def replace(): open(file := new(), "a").close(); time.sleep(0.003); os.rename(file, name())
+def look(): os.stat(random.choice([name, new])())
+def lock(): os.mkdir(directory := own(random.choice("pqr"))); os.rmdir(directory)
+def link(): os.link(name(), own("s")); os.unlink(own("s"))
+def hand(step, goes_on):
+    if not (child := os.fork()):
+        random.seed()
+        while goes_on():
+            try: step()
+            except FileNotFoundError: pass
+            except OSError as error: print(step.__name__, error, flush=True)
+        os._exit(0)
+    return child
+until_done = lambda: not os.path.exists("done")
+if sys.argv[1] == "replace":
+    hands = [hand(replace, until_done) for _ in range(2)]
+else:
+    hands = [hand(step, until_done) for step in 2 * [look, lock]]
+    turns = iter(range(300, -1, -1))
+    for child in [hand(link, lambda: next(turns)) for _ in range(3)]: os.waitpid(child, 0)
+    open("done", "w").close()
+for child in hands: os.waitpid(child, 0)
+"#;
+
 /// Watches the threads of its node, and says how long one has slept uninterruptibly at the longest, without
 /// having been awake between, and in what.
 const WATCHER: &str = r#"
@@ -135,6 +167,21 @@ fn python(node: Node<'_>, script: &str, arguments: &[&str]) -> Child {
     let mut command = node.command("python3");
     command.args(["-c", script]).args(arguments);
     command.stdout(std::process::Stdio::piped()).spawn().expect("mfs lab exec starts")
+}
+
+/// The kernel looks up the paths of link(2) twice at most, and the second one after the file.
+#[test]
+fn a_link_to_a_file_that_is_being_replaced_is_never_stale() {
+    let cluster = Setup::nodes(3).up();
+    cluster.node(3).run("cd /data && mkdir p q r s && touch p/a p/b q/a q/b");
+    let hands = [(2, "replace"), (1, "link")]
+        .map(|(number, role)| python(cluster.node(number), LINKS, &[role]));
+    for mut hand in hands {
+        eventually("all hands are done", LONG, || hand.try_wait().unwrap().is_some());
+        let ended = hand.wait_with_output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&ended.stdout), "");
+        assert!(ended.status.success());
+    }
 }
 
 #[test]

@@ -44,6 +44,8 @@ struct Miss {
     files: Vec<(InodeNo, Duration)>,
     /// What it has looked up since, and is about to use.
     has: Option<InodeNo>,
+    /// The file that it has looked up since within link(2), which goes along the second path before it uses that.
+    links: Option<InodeNo>,
 }
 
 // === impl Miss ===
@@ -64,7 +66,7 @@ impl Misses {
         let mut by_thread = self.by_thread.lock();
         by_thread.retain(|_, miss| now < miss.at + SOON);
         let miss = by_thread.entry(thread).or_default();
-        (miss.at, miss.has) = (now, None);
+        (miss.at, miss.has, miss.links) = (now, None, None);
         miss.add(file, now);
         self.any.store(true, Ordering::Relaxed);
     }
@@ -76,6 +78,20 @@ impl Misses {
         {
             miss.has = Some(file);
         }
+    }
+
+    /// A thread has looked up a file within link(2).
+    fn finds_to_link(&self, thread: u32, file: InodeNo) {
+        if let Some(miss) = self.by_thread.lock().get_mut(&thread) {
+            miss.links = Some(file);
+        }
+    }
+
+    /// Whether a thread has looked up the file to which it gives a name; to be asked once for each link.
+    fn has_to_link(&self, thread: u32, file: InodeNo) -> bool {
+        self.any.load(Ordering::Relaxed)
+            && self.by_thread.lock().get_mut(&thread).and_then(|miss| miss.links.take())
+                == Some(file)
     }
 
     /// Since when the names of a file are true for a thread that comes to it; to be asked once for each use.
@@ -138,6 +154,19 @@ impl MountedFs {
         self.misses.finds(asker.tid, ino);
     }
 
+    /// The same of one that is no directory.
+    pub(super) fn has_found_file(&self, asker: Asker, ino: InodeNo) {
+        self.has_found(asker, ino);
+        if self.has_missed(asker) && asker.is_in_link() {
+            self.misses.finds_to_link(asker.tid, ino);
+        }
+    }
+
+    /// Whether the thread was sent back, and has looked up this file for the link that it makes now.
+    pub(super) fn has_found_to_link(&self, asker: Asker, ino: InodeNo) -> bool {
+        self.misses.has_to_link(asker.tid, ino)
+    }
+
     /// The thread has just looked up a directory that had another name. Its call may come to it again, to make a name there.
     pub(super) fn has_passed(&self, asker: Asker, ino: InodeNo) {
         if let Some(miss) = self.misses.by_thread.lock().get_mut(&asker.tid) {
@@ -177,6 +206,18 @@ mod tests {
         assert!(misses.has_missed(7) && misses.has_missed(8) && !misses.has_missed(9));
         misses.end(7);
         assert!(!misses.has_missed(7) && misses.has_missed(8));
+    }
+
+    #[test]
+    fn who_links_has_his_file_though_he_goes_along_another_path_first() {
+        let (misses, [gone, file, directory]) =
+            (Misses::default(), [1, 2, 3].map(|number| InodeNo::new(number).unwrap()));
+        misses.note(7, gone);
+        misses.finds_to_link(7, file);
+        misses.finds(7, directory);
+        assert_eq!(misses.since(7, directory), Some(Duration::MAX));
+        assert!(!misses.has_to_link(8, file) && misses.has_to_link(7, file));
+        assert!(!misses.has_to_link(7, file), "the next link is another");
     }
 
     #[test]

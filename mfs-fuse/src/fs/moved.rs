@@ -206,7 +206,7 @@ impl MountedFs {
         }
         if entry.attr.kind != FileKind::Directory {
             let attr = self.admit(node, entry);
-            self.has_found(asker, attr.ino);
+            self.has_found_file(asker, attr.ino);
             return attr;
         }
         let home = entry.attr.ino;

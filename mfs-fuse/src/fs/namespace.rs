@@ -254,7 +254,9 @@ impl MountedFs {
         parent: InodeNo,
         name: FileName,
     ) -> Result<(Attr, Believed), Errno> {
-        self.find_again(request, ino).await?;
+        if !self.has_found_to_link(request.asker, ino) {
+            self.find_again(request, ino).await?;
+        }
         let origin = request.origin();
         let file = self.place(&origin, ino, Errno::Perm).await?;
         let place = self.directory(request, parent).await?;
