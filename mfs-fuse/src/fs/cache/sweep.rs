@@ -47,12 +47,12 @@ const MANY: usize = 16_384;
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     misses: u32,
+    /// How many were used that had been fetched ahead.
+    hits: u32,
     credit: usize,
     seen: Duration,
     /// Until when the lead is short.
     short_until: Duration,
-    /// The reader's order was known when it became so; what he has missed since says nothing of that.
-    was_followed: bool,
     /// What was missed, and has not been used yet.
     missed: HashSet<InodeNo>,
     /// The same of files that were fetched ahead.
@@ -133,6 +133,7 @@ impl Sweep {
         }
         if !was_missed {
             MOUNT_PREFETCHES_USED.add_one();
+            self.hits = self.hits.saturating_add(1);
         }
         let earned = if was_missed { EARNED.0 } else { EARNED.1 };
         (self.credit, self.seen) = (MOST_CREDIT.min(self.credit + earned), now);
@@ -153,13 +154,11 @@ impl Sweep {
         if self.files.contains(&file) {
             // Some of them will never be used, and would take the place of those that are.
             self.files.clear();
-            self.was_followed =
-                self.guess.serves() || (self.was_followed && now < self.short_until);
             (self.medium, self.short_until) = (Lead::default(), now + PAUSE);
             // Back to the reader: else each loss would add a short lead to the long one, and all be pushed out before he comes.
-            // Not in the directory of who has no order that is known: any place is as good for him.
-            let stays = |directory| !self.was_followed && self.guess.has_seen(directory);
-            self.places.retain(|directory, _| stays(*directory));
+            // Not in the directory of who has missed most, counted over the whole sweep: any place is as good for him.
+            let is_at_random = self.hits < self.misses.saturating_sub(BEGINS_AFTER);
+            self.places.retain(|directory, _| is_at_random && self.guess.has_seen(*directory));
             self.trails.remove(&FileKind::Regular);
         }
     }
@@ -351,10 +350,11 @@ mod tests {
     #[test]
     fn after_a_loss_fetching_goes_back_to_the_reader_as_far_as_his_place_is_known() {
         let [own, ahead] = [7, 8].map(|number| (InodeNo::new(number).unwrap(), FileKind::Regular));
-        for (misses, kept) in [(false, &[][..]), (true, &[&own])] {
-            let (mut sweep, file) = (Sweep::default(), InodeNo::FIRST);
+        for (misses, kept) in [(90, &[][..]), (900, &[&own])] {
+            let (mut sweep, file) =
+                (Sweep { misses, hits: 100, ..Sweep::default() }, InodeNo::FIRST);
             let name = mfs::types::FileName::parse(&b"f"[..]).unwrap();
-            sweep.missed.extend(misses.then_some(file));
+            sweep.missed.insert(file);
             sweep.note_order(&NamedAt { parent: own.0, home: own.0, name }, file, own.1);
             let at_its_end = (Cursor { next: 9, left: 0 }, PAUSE);
             sweep.places.extend([own, ahead].map(|place| (place, at_its_end)));
