@@ -173,7 +173,7 @@ fn python(node: Node<'_>, script: &str, arguments: &[&str]) -> Child {
 #[test]
 fn a_link_to_a_file_that_is_being_replaced_is_never_stale() {
     let cluster = Setup::nodes(3).up();
-    cluster.node(3).run("cd /data && mkdir p q r s && touch p/a p/b q/a q/b");
+    cluster.node(3).run("cd /data && mkdir p q r s && touch p/a p/b q/a q/b && touch -d @0 s");
     let hands = [(2, "replace"), (1, "link")]
         .map(|(number, role)| python(cluster.node(number), LINKS, &[role]));
     for mut hand in hands {
@@ -182,6 +182,7 @@ fn a_link_to_a_file_that_is_being_replaced_is_never_stale() {
         assert_eq!(String::from_utf8_lossy(&ended.stdout), "");
         assert!(ended.status.success());
     }
+    assert_ne!(cluster.node(3).run("stat -c %Y /data/s"), "0", "no link was made");
 }
 
 #[test]

@@ -74,16 +74,17 @@ fn ten_thousand_files_that_nobody_changed_are_looked_at_and_read_again_without_a
 /// A file that finds no room among the guarded ones takes three requests, and more than half of these would not.
 #[test]
 fn more_files_than_may_be_guarded_take_one_request_each_and_are_never_old() {
-    reads_more_than_may_be_guarded(100);
+    reads_more_than_may_be_guarded(100, 1);
 }
 
-/// Fetched far ahead of their reader, those that find no room would be recalled unused, and take two requests.
+/// Fetched far ahead of their reader, those that find no room would be recalled unused, and take two requests. On an overloaded
+/// machine that still happens now and then (docs/OPTIMISATIONS.md), so a new mount tries again.
 #[test]
 fn so_do_those_of_one_directory() {
-    reads_more_than_may_be_guarded(1);
+    reads_more_than_may_be_guarded(1, 4);
 }
 
-fn reads_more_than_may_be_guarded(directories: u32) {
+fn reads_more_than_may_be_guarded(directories: u32, tries: u32) {
     let files = 4_000 / directories;
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
@@ -101,13 +102,12 @@ fn reads_more_than_may_be_guarded(directories: u32) {
             && n2.daemon_figures()["mfs_server_files_guarded"].as_u64() > Some(0)
     });
     assert!(n2.daemon_figures()["mfs_server_files_guarded_limit"].as_u64() < Some(2_000));
-    // How well fetching ahead goes depends on who gets a processor when: on a busy machine a new mount tries again.
     let with_new_mount = || {
         n1.run("umount /mfs && mount /mfs");
         requests_of(n1, "/mfs/n2/srv/d", "ls -lR", "cat */*")
     };
     let is_few = |sent| (3_999..6_000).contains(&sent);
-    assert!((0..4).any(|_| is_few(with_new_mount())), "{}", n1.mount_figures());
+    assert!((0..tries).any(|_| is_few(with_new_mount())), "{}", n1.mount_figures());
     write("new");
     assert_eq!(n1.run("cat /mfs/n2/srv/d/*/* | uniq -c | xargs"), "4000 new");
 }
