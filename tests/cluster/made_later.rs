@@ -89,6 +89,30 @@ for n in range(40):
     assert!(n1.sent("GetAttr") < 20, "{}", n1.mount_figures());
 }
 
+/// Each pair is under way together, and as a rule done before the next.
+#[test]
+fn who_pauses_between_his_files_does_not_ask_for_their_directory_again() {
+    let cluster = cluster(2);
+    let program = "import time; pause()
+for n in range(0, 80, 2): put(n); put(n + 1); time.sleep(0.03)";
+    run(&cluster, "d", program, || {});
+    let n1 = cluster.node(1);
+    assert!(n1.sent("GetAttr") < 10, "{}", n1.mount_figures());
+    assert!(has_all(cluster.node(2), "/mfs/n2/data/d", 80));
+}
+
+#[test]
+fn but_he_is_refused_at_once_if_it_was_closed_meanwhile() {
+    let cluster = cluster(2);
+    cluster.node(1).run("mkdir /other && mount -t mfs mfs /other");
+    let program = "import time; pause(); os.chmod('.', 0o777); os.setgid(100); os.setuid(1000)
+for mount in 'mfs', 'other':
+    os.mkdir(mount); os.chdir(mount); put(0); put(1); time.sleep(0.1)
+    os.chmod(f'/{mount}/n2/data/d/{mount}', 0o500)
+    print(told(put, 2), told(os.unlink, '0')); os.chdir('..')";
+    assert_eq!(run(&cluster, "d", program, || {}), "EACCES EACCES\nEACCES EACCES");
+}
+
 /// The lease on a directory is given back when it is not used, and comes again with the next file.
 #[test]
 fn who_comes_back_to_a_directory_waits_for_the_first_file_alone() {

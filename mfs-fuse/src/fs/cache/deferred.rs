@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::client::{Answered, Finality};
+use mfs::lease::Stamp;
 use mfs::types::op::Entry;
 use mfs::types::{Attr, FileId, FileName, InodeNo, Leases};
 use mfs::wire::features;
@@ -14,12 +15,17 @@ use mfs::wire::features;
 use super::change::Changing;
 use super::directory::Name;
 use super::node::{Inner, NodeCache, Reached};
+use super::permissions::Permissions;
 
 /// How long the lease to keep back changes of names is kept that nobody uses.
 const IDLE_NAMES: Duration = Duration::from_secs(2);
 
 /// How long programs wait for a home that has refused something after it was answered.
 const WARY: Duration = Duration::from_secs(10);
+
+/// A directory has the same permissions while these are held without a break: the changes of others recall the first, and own ones end
+/// the second.
+const SAME_PERMISSIONS: Leases = Leases::WRITE_BEHIND.union(Leases::PLACE);
 
 /// A change under way. Of one that is dropped nobody knows what has become.
 #[derive(Debug)]
@@ -44,6 +50,9 @@ pub(super) struct KeptNames {
     /// Files may be removed so, too. Who has one of them open elsewhere counts its name for a moment longer, so that is for who
     /// has made or listed the directory, and likely clears it.
     removes: bool,
+    /// As they were when the last change began. Of changes that were under way together no answer brings the attributes back, since
+    /// it is not known which was made last.
+    permissions: Option<(Stamp, Box<Permissions>)>,
 }
 
 // === impl KeptNames ===
@@ -51,7 +60,7 @@ pub(super) struct KeptNames {
 impl KeptNames {
     /// Of a directory that was just made or listed.
     pub(super) fn new(file: &FileId, now: Duration) -> Self {
-        Self { file: file.clone(), used: now, removes: true }
+        Self { file: file.clone(), used: now, removes: true, permissions: None }
     }
 
     /// Of one in which a file was just made.
@@ -96,6 +105,7 @@ impl Deferred {
                 && inner.memory.is_reached(directory, at.file)
                 && inner.memory.name(directory, name) == Some(was);
             may.then(|| {
+                inner.keep_permissions(now, directory);
                 *inner.deferred.entry(directory).or_default() += 1;
                 inner.correct_name(directory, name, Some((now, becomes)));
             })
@@ -167,6 +177,15 @@ impl NodeCache {
         self.kept_names(now, uid, at) == Some(true)
     }
 
+    /// Attributes of such a directory that are good for one check of permissions; its times and its size may be others by now.
+    pub(in crate::fs) fn kept_permissions(
+        &self,
+        now: Duration,
+        directory: InodeNo,
+    ) -> Option<Attr> {
+        self.inner.lock().kept_permissions(now, directory)
+    }
+
     /// Uses the lease to keep back changes of names, if it is held: whether it is for removals, too.
     fn kept_names(&self, now: Duration, uid: u32, at: Reached<'_>) -> Option<bool> {
         if !self.defers(now, uid) {
@@ -194,6 +213,26 @@ impl NodeCache {
 // === impl Inner ===
 
 impl Inner {
+    /// Before a change that is kept back takes the attributes of its directory out of use.
+    fn keep_permissions(&mut self, now: Duration, directory: InodeNo) {
+        let is_held = self.holder.holds(now, directory, Leases::ATTRIBUTES | SAME_PERMISSIONS);
+        let attr = match is_held {
+            true => self.memory.attr(directory),
+            false => self.kept_permissions(now, directory),
+        };
+        if let Some(kept) = self.kept_names.get_mut(&directory) {
+            kept.permissions =
+                attr.map(|attr| (self.holder.stamp(), Box::new(Permissions::new(&attr))));
+        }
+    }
+
+    fn kept_permissions(&mut self, now: Duration, directory: InodeNo) -> Option<Attr> {
+        let (stamp, permissions) = self.kept_names.get_mut(&directory)?.permissions.as_mut()?;
+        self.holder
+            .has_kept(now, *stamp, directory, SAME_PERMISSIONS)
+            .then(|| permissions.for_check())?
+    }
+
     /// An own change of a name that takes no time: what was asked for before it is not remembered. Without `becomes` nothing is
     /// known of the directory any more.
     fn correct_name(

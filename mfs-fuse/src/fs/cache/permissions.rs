@@ -28,6 +28,12 @@ impl Permissions {
     pub(super) fn new(attr: &Attr) -> Self {
         Self { attr: attr.clone(), checks_left: CHECKS }
     }
+
+    /// For one more check, if any is left.
+    pub(super) fn for_check(&mut self) -> Option<Attr> {
+        self.checks_left = self.checks_left.checked_sub(1)?;
+        Some(self.attr.clone())
+    }
 }
 
 // === impl NodeCache ===
@@ -35,11 +41,7 @@ impl Permissions {
 impl NodeCache {
     /// Attributes that are good for one check of permissions, and for nothing else.
     pub(in crate::fs) fn attr_to_check(&self, now: Duration, ino: InodeNo) -> Option<Attr> {
-        self.known(now, (ino, Leases::PLACE), |memory| {
-            let known = memory.permissions(ino)?;
-            known.checks_left = known.checks_left.checked_sub(1)?;
-            Some(known.attr.clone())
-        })
+        self.known(now, (ino, Leases::PLACE), |memory| memory.permissions(ino)?.for_check())
     }
 
     /// Whether such a directory is known to have no access control lists.

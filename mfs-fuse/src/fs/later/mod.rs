@@ -79,16 +79,15 @@ impl Later {
     /// Begins a change in a directory that is like this, if that is known. `None` if there are too many, or one of this name.
     fn begin(
         self: &Arc<Self>,
-        (directory, attr): (Key, Option<Attr>),
+        (directory, before): (Key, Option<Attr>),
         name: &FileName,
         removed: Option<InodeNo>,
     ) -> Option<UnderWay> {
         let mut changes = self.changes.lock();
         let mut beside = changes.iter().filter(|other| other.directory == directory);
-        if changes.len() >= MOST || beside.clone().any(|other| other.name == *name) {
+        if changes.len() >= MOST || beside.any(|other| other.name == *name) {
             return None;
         }
-        let before = attr.or_else(|| beside.find_map(|other| other.before.clone()));
         let (tell, failed) = watch::channel(Errno::HostDown);
         let (name, wanted) = (name.clone(), Notify::new());
         let change = Arc::new(Change { directory, name, removed, before, wanted, failed });
@@ -231,7 +230,7 @@ impl MountedFs {
         self.cache.later.of_file(file).tried_for(asker).await
     }
 
-    /// What a directory is like in which names are being changed, for who does not ask for its times: the kernel looks whether
+    /// What a directory is like in which names are being changed or just were, for who does not ask for its times: the kernel looks whether
     /// the next may be changed.
     pub(super) fn attr_meanwhile(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
@@ -241,7 +240,23 @@ impl MountedFs {
 
     /// The same for who does not let the kernel believe it. Its times and its size may be others by now.
     pub(super) fn attr_before(&self, directory: Key) -> Option<Attr> {
-        self.cache.later.before(directory)
+        let kept = || self.cache.node(directory.0).kept_permissions(since_boot(), directory.1);
+        self.cache.later.before(directory).or_else(kept)
+    }
+
+    /// Begins a change that is answered before it is made. `None` if there are too many, or one of this name.
+    fn begin_later(
+        &self,
+        directory: Key,
+        name: &FileName,
+        removed: Option<InodeNo>,
+    ) -> Option<UnderWay> {
+        let held = self.cache.node(directory.0).attr_if_held(since_boot(), directory.1);
+        self.cache.later.begin(
+            (directory, held.or_else(|| self.attr_before(directory))),
+            name,
+            removed,
+        )
     }
 
     /// A change was refused that a program takes for made: what is remembered of it goes.

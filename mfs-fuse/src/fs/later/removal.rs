@@ -46,8 +46,7 @@ impl MountedFs {
         if !matches!(backing, Backing::Remote(_)) {
             return None;
         }
-        let before = ((node, home), cache.attr_if_held(now, home));
-        let under_way = self.cache.later.begin(before, name, Some(removed))?;
+        let under_way = self.begin_later((node, home), name, Some(removed))?;
         if under_way.change.before.as_ref().is_some_and(|before| !cache.agrees(asker.uid, before)) {
             return None;
         }

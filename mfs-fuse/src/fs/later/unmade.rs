@@ -166,8 +166,7 @@ impl MountedFs {
         let Ok(Backing::Remote(remote)) = self.nodes.backing_of(node, &directory) else {
             return None;
         };
-        let before = ((node, home), cache.attr_if_held(now, home));
-        let under_way = self.cache.later.begin(before, name, None)?;
+        let under_way = self.begin_later((node, home), name, None)?;
         // A default access control list would decide its mode.
         let before =
             under_way.change.before.as_ref().filter(|before| before.xattrs.lacks_acls())?;
