@@ -8,6 +8,7 @@ use super::stage::{Two, at_once, cases};
 cases! {
     EVERYWHERE:
         an_exclusive_lock_excludes_the_other,
+        one_descriptor_takes_locks_of_all_families_in_turn,
         shared_locks_go_together,
         a_counter_under_locks_of_processes_loses_nothing,
         a_counter_under_locks_of_descriptions_loses_nothing,
@@ -35,6 +36,19 @@ fn an_exclusive_lock_excludes_the_other(two: &Two<'_>) {
         let theirs = two.b.open("f", O_RDWR).unwrap();
         two.a.lock(family, ours, EXCLUSIVE).unwrap();
         assert!(!two.b.is_free(family, theirs, EXCLUSIVE), "{family:?}");
+        assert!(!two.b.is_free(family, theirs, SHARED), "{family:?}");
+        two.a.lock(family, ours, FREE).unwrap();
+        assert!(two.b.is_free(family, theirs, EXCLUSIVE), "{family:?}");
+    }
+}
+
+/// The mount looks only once by which system call a process locks.
+fn one_descriptor_takes_locks_of_all_families_in_turn(two: &Two<'_>) {
+    two.given("f", b"");
+    let ours = two.a.open("f", O_RDWR).unwrap();
+    let theirs = two.b.open("f", O_RDWR).unwrap();
+    for family in Family::ALL.repeat(2) {
+        two.a.lock(family, ours, EXCLUSIVE).unwrap();
         assert!(!two.b.is_free(family, theirs, SHARED), "{family:?}");
         two.a.lock(family, ours, FREE).unwrap();
         assert!(two.b.is_free(family, theirs, EXCLUSIVE), "{family:?}");

@@ -48,16 +48,16 @@ const LISTS: [i64; 2] = [libc::SYS_getdents, libc::SYS_getdents64];
 
 impl Asker {
     /// Which system call of a lock the thread is in: fuser passes on no flag that tells flock(2) from
-    /// fcntl(2). Where it cannot be read, the lock is one of byte ranges, as on NFS, and the process's.
-    pub fn locks_by(self) -> (LockFamily, LockHolder) {
+    /// fcntl(2). `None` if it is in neither, or that cannot be read.
+    pub fn locks_by(self) -> Option<(LockFamily, LockHolder)> {
         const OF_DESCRIPTIONS: [u64; 2] = [libc::F_OFD_SETLK as u64, libc::F_OFD_SETLKW as u64];
-        let call = (self.tid != 0).then(|| self.system_call()).flatten();
-        match call {
-            Some((libc::SYS_flock, _)) => (LockFamily::Flock, LockHolder::Description),
-            Some((libc::SYS_fcntl, command)) if OF_DESCRIPTIONS.contains(&command) => {
-                (LockFamily::Range, LockHolder::Description)
+        match (self.tid != 0).then(|| self.system_call())?? {
+            (libc::SYS_flock, _) => Some((LockFamily::Flock, LockHolder::Description)),
+            (libc::SYS_fcntl, command) if OF_DESCRIPTIONS.contains(&command) => {
+                Some((LockFamily::Range, LockHolder::Description))
             }
-            _ => (LockFamily::Range, LockHolder::Process),
+            (libc::SYS_fcntl, _) => Some((LockFamily::Range, LockHolder::Process)),
+            _ => None,
         }
     }
 

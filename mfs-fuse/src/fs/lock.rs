@@ -48,7 +48,7 @@ impl MountedFs {
         open.backing.call(&open.origin(asker), ask).await
     }
 
-    /// Takes, changes or releases a lock; with `wait` until it is granted or the caller is interrupted. `pid`: see [`Asker::locks`].
+    /// Takes, changes or releases a lock; with `wait` until it is granted or the caller is interrupted. `pid`: see [`Asker::taking`].
     pub async fn set_lock(
         self: &Arc<Self>,
         asker: Asker,
@@ -58,11 +58,10 @@ impl MountedFs {
         range: LockRange,
         wait: bool,
     ) -> Result<(), Errno> {
-        // Read while the caller still waits in its system call, before anything else can end the wait.
-        let (family, taking) = asker.locks(pid);
         let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
-        let owner = open.owner(fh, owner, taking.by);
+        let (family, by) = open.locks_by(asker, owner);
+        let (owner, taking) = (open.owner(fh, owner, by), asker.taking(pid, by));
         let lock = Held { owner, family, kind, range, taking };
         if family == LockFamily::Flock {
             return self.set_lock_there(asker, open, lock, wait).await;

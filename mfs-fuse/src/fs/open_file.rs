@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU32;
 
 use bytes::Bytes;
 use mfs::sync::Mutex;
-use mfs::types::op::LockHolder;
+use mfs::types::op::{LockFamily, LockHolder};
 use mfs::types::{
     Access, Attr, Caller, Capabilities, Errno, FileId, FileKind, InodeNo, LockOwner, NodeId,
     OpenFlags, OpenId, Timestamp, op,
@@ -69,6 +69,8 @@ pub struct OpenFile {
     read_at: Mutex<Option<[Timestamp; 3]>>,
     /// What the kernel calls it as the owner of locks, once it has taken one.
     described: OnceLock<LockOwner>,
+    /// What it calls the process that has last asked for a lock through it.
+    locker: Mutex<Option<LockOwner>>,
     /// The conflict copy that the log has named last for it.
     copy: Mutex<Option<Bytes>>,
     /// Why nothing can be done through it any more.
@@ -176,6 +178,7 @@ impl OpenFile {
             unleased_reads: None,
             read_at,
             described,
+            locker: Mutex::default(),
             copy,
             lost,
             demoted: OnceLock::new(),
@@ -194,6 +197,23 @@ impl OpenFile {
     /// Bytes that were written through it are in this conflict copy. Whether they are the first.
     pub fn note_copy(&self, copy: &Bytes) -> bool {
         self.copy.lock().replace(copy.clone()).as_ref() != Some(copy)
+    }
+
+    /// By which system call a lock is asked for through it. Where that cannot be read it is one of byte ranges, as on NFS, and the
+    /// process's.
+    ///
+    /// A process is looked at once. The kernel names its locks by the address of its table of descriptors, and the others by that of
+    /// this description (fs/locks.c): as both were there together, they never have the same name.
+    pub fn locks_by(&self, asker: Asker, named: LockOwner) -> (LockFamily, LockHolder) {
+        const OF_PROCESS: (LockFamily, LockHolder) = (LockFamily::Range, LockHolder::Process);
+        if *self.locker.lock() == Some(named) {
+            return OF_PROCESS;
+        }
+        let seen = asker.locks_by();
+        if seen == Some(OF_PROCESS) {
+            *self.locker.lock() = Some(named);
+        }
+        seen.unwrap_or(OF_PROCESS)
     }
 
     /// Whose a lock is that is asked for through this open, `fh`. The kernel names a description by its address, which the next

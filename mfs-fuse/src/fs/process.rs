@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
 
 use mfs::procfs;
-use mfs::types::op::{LockFamily, Taking};
+use mfs::types::op::{LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
 use rustix::process::Pid;
 
@@ -173,12 +173,11 @@ impl Asker {
         self.status().map(|status| (status.tgid, status.signals))
     }
 
-    /// [`Self::locks_by`], and who takes or releases it. `pid` is its process as the kernel's request has it: 0 for who unlocks or cannot be
+    /// Who takes or releases a lock. `pid` is its process as the kernel's request has it: 0 for who unlocks or cannot be
     /// seen (fs/fuse/file.c, `fuse_setlk`).
-    pub fn locks(self, pid: u32) -> (LockFamily, Taking) {
-        let (family, by) = self.locks_by();
+    pub fn taking(self, pid: u32, by: LockHolder) -> Taking {
         let namespace = if pid == 0 { 0 } else { self.namespace().unwrap_or(0) };
-        (family, Taking { pid, namespace, by, ..Taking::default() })
+        Taking { pid, namespace, by, ..Taking::default() }
     }
 
     /// Whether the process lives in a pid namespace of its own, as those of a job do.

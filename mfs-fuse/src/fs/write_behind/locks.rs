@@ -133,7 +133,7 @@ impl MountedFs {
         let open = handle.as_open().filter(|open| locks_here(open));
         let is_leased = |open: &&OpenFile| self.cache.behind.is_leased((open.node, open.home));
         let Some(open) = open.filter(is_leased) else { return false };
-        let (family, by) = asker.locks_by();
+        let (family, by) = open.locks_by(asker, owner);
         let owner = open.owner(fh, owner, by);
         // Who that is is looked for if its home is ever told.
         let taking = Taking { pid: asker.tid, by, ..Taking::default() };
