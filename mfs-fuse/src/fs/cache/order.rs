@@ -43,6 +43,8 @@ pub(super) struct Guess {
     by_name: u32,
     /// Its number did.
     by_number: u32,
+    /// Another entry of its directory was used before it.
+    revisited: u32,
     /// By directory and kind: many take the files first.
     last: HashMap<(InodeNo, FileKind), (FileName, InodeNo)>,
     /// By directory, as they were when they were sorted: places in them stay the same while he removes what he has read.
@@ -76,7 +78,9 @@ impl Guess {
         if self.last.len() >= DIRECTORIES {
             self.last.clear();
         }
-        if let Some(before) = self.last.insert(directory, (name.clone(), number)) {
+        let before = self.last.insert(directory, (name.clone(), number));
+        add(&mut self.revisited, before.is_some());
+        if let Some(before) = before {
             add(&mut self.by_name, before.0 < *name);
             add(&mut self.by_number, before.1 < number);
         }
@@ -98,6 +102,12 @@ impl Guess {
     /// Whether none of the last 32 uses was missed.
     pub(super) const fn serves(&self) -> bool {
         self.missed == 0
+    }
+
+    /// Whether he keeps to the same directories and yet misses many, as who shuffles his samples does: the entries that follow
+    /// his are no likelier than any others.
+    pub(super) const fn is_shuffled(&self) -> bool {
+        self.revisited == u32::MAX && self.missed.count_ones() >= MISSED
     }
 
     /// Whether an entry of that kind was used there lately.

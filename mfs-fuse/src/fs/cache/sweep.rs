@@ -24,7 +24,8 @@ const BEGINS_AFTER: u32 = 64;
 /// What a miss earns, and the use of what was fetched ahead. One of a batch costs about a quarter of a miss.
 const EARNED: (usize, usize) = (2, 4);
 
-/// So many are asked for together at most; and at least, as long as nobody misses any.
+/// So many are asked for together at most; and at least, as long as nobody misses any. Nothing is urgent for who reads at
+/// random, so his batches are full.
 const BATCH: (usize, usize) = (16, 8);
 
 /// Most that is saved up.
@@ -146,7 +147,12 @@ impl Sweep {
             usize::MAX
         };
         let most = self.credit.min(lead.saturating_sub(self.files.len()));
-        if was_missed || most >= BATCH.1 { most.min(BATCH.0) } else { 0 }
+        let least = match (self.guess.is_shuffled(), was_missed) {
+            (true, _) => BATCH.0,
+            (false, true) => 0,
+            (false, false) => BATCH.1,
+        };
+        if most >= least { most.min(BATCH.0) } else { 0 }
     }
 
     /// The contents of a file are not remembered any more.
@@ -361,6 +367,24 @@ mod tests {
             sweep.spend(FileKind::Regular, file);
             sweep.lose(PAUSE, file);
             assert_eq!(sweep.places.keys().collect::<Vec<_>>(), kept);
+        }
+    }
+
+    #[test]
+    fn who_reads_at_random_gets_full_batches_unless_he_comes_to_new_directories() {
+        for (files_each, expected) in [(1_000, &[16; 4][..]), (10, &[2; 32])] {
+            let mut sweep = Sweep::default();
+            let sizes = (1..=232).map(|number| {
+                let [file, home] = [number * 5_003 % 10_007, 1 + number / files_each]
+                    .map(|n| InodeNo::new(n).unwrap());
+                let name = mfs::types::FileName::parse(file.to_string()).unwrap();
+                sweep.miss(PAUSE, file);
+                sweep.note_order(&NamedAt { parent: home, home, name }, file, FileKind::Regular);
+                let most = sweep.earn(PAUSE, file);
+                (0..most).for_each(|_| sweep.spend(FileKind::Regular, InodeNo::FIRST));
+                most
+            });
+            assert_eq!(sizes.skip(200).filter(|size| *size > 0).collect::<Vec<_>>(), expected);
         }
     }
 
