@@ -237,6 +237,8 @@ operations! {
         returns: bool,
         /// A program was answered before this was sent, and the file had this version then: EIO if others have come between.
         seen: Option<DataVersion>,
+        /// The known file has other names: its attributes are wanted with the answer.
+        linked: bool,
     } -> Done(());
 
     /// Removes an empty directory. Class: write on the directory. Not to be repeated.

@@ -87,6 +87,7 @@ impl From<Operation> for Body {
                 known: o.known.iter().map(raw_file).collect(),
                 returns: o.returns,
                 seen: o.seen.map(Into::into),
+                linked: o.linked,
             }),
             Operation::RemoveDir(o) => Self::RemoveDir(v1::RemoveDir {
                 parent: raw_file(&o.parent),
@@ -283,6 +284,7 @@ impl TryFrom<Body> for Operation {
                 known: decode_known("unlink.known", &o.known)?,
                 returns: o.returns,
                 seen: o.seen.map(TryInto::try_into).transpose()?,
+                linked: o.linked,
             }
             .into(),
             Body::RemoveDir(o) => op::RemoveDir {

@@ -123,10 +123,31 @@ fn attributes_come_with_a_new_extended_one_and_with_a_refusal_to_remove() {
 
 #[test]
 fn attributes_that_were_asked_of_the_home_are_not_asked_for_again() {
-    // The attributes of a file that loses one of its names are neither told nor kept.
+    // The attributes of a file that is replaced under one of its names are neither told nor kept.
     let line = "python3 -I -c \"import os; f = os.open('1/1', os.O_PATH)\n\
-                for n in range(100): os.unlink(f'1/l{n}'); os.fstat(f); os.fstat(f)\"";
-    let asked =
-        asked(filled().node(2), "for n in $(seq 0 99); do ln 1/1 1/l$n; done; ls -l 1", line);
-    assert!(asked < 370, "UNLINK, and GETATTR of the directory and the file for each: {asked}");
+                for n in range(100): os.rename(f'1/m{n}', f'1/l{n}'); os.fstat(f); os.fstat(f)\"";
+    let asked = asked(
+        filled().node(2),
+        "for n in $(seq 0 99); do ln 1/1 1/l$n; : >1/m$n; done; ls -l 1",
+        line,
+    );
+    assert!(
+        asked < 490,
+        "LOOKUP, RENAME, and GETATTR of the directory and the file for each: {asked}"
+    );
+}
+
+/// git puts each object into its place so.
+#[test]
+fn a_file_that_loses_one_of_its_names_stays_remembered_until_another_changes_it() {
+    let cluster = filled();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run(&format!(
+        "cd {TOP}/1 && ls -l && python3 -I -c \"import os\n\
+         for n in range(100): os.link('1', f'l{{n}}'); os.unlink(f'l{{n}}'); assert os.stat('1').st_nlink == 1\""
+    ));
+    assert!(n2.sent("GetAttr") + n2.sent("Lookup") < 50, "{}", n2.mount_figures());
+    n1.run(&format!("ln {TOP}/1/1 {TOP}/2/other"));
+    let look = format!("stat -c '%h %z' {TOP}/1/1");
+    assert_eq!(n2.run(&look), n1.run("stat -c '2 %z' /data/top/1/1"));
 }

@@ -180,8 +180,18 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
         }
         Op::Unlink(at) => {
             let (parent, name) = parent(at)?;
-            lab.call(caller, Unlink { parent, name, known: Vec::new(), returns: false, seen: None })
-                .map(done)
+            lab.call(
+                caller,
+                Unlink {
+                    parent,
+                    name,
+                    known: Vec::new(),
+                    returns: false,
+                    seen: None,
+                    linked: false,
+                },
+            )
+            .map(done)
         }
         Op::RemoveDir(at) => {
             let (parent, name) = parent(at)?;

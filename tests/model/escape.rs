@@ -177,6 +177,7 @@ fn the_state_directory_cannot_be_moved_removed_or_replaced() {
         known: Vec::new(),
         returns: false,
         seen: None,
+        linked: false,
     };
     assert_eq!(lab.call(&caller, unlink), Err(Errno::NoEnt));
     let plain = lab.walk("plain").unwrap().file;

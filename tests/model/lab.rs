@@ -169,6 +169,7 @@ impl Lab {
                 known: Vec::new(),
                 returns: false,
                 seen: None,
+                linked: false,
             },
         )
     }

@@ -290,6 +290,11 @@ impl MountedFs {
             _ => self.directory(request, parent).await?,
         };
         let (directory, removed) = (place.file.clone(), name.clone());
+        let cache = self.cache.node(place.node);
+        let linked = cache
+            .file_of(place.home, &name)
+            .and_then(|(_, file)| cache.attr_if_held(since_boot(), file))
+            .is_some_and(|attr| attr.nlink > 1);
         let unlink = |change: &Changing| {
             let returns = change.victim().is_some_and(|home| self.forgo_handle((place.node, home)));
             op::Unlink {
@@ -298,11 +303,12 @@ impl MountedFs {
                 known: change.known(),
                 returns,
                 seen: None,
+                linked,
             }
         };
         self.remove(request, &place, (parent, &name), unlink).await?;
         self.has_removed_in(parent);
-        let (cache, now, uid) = (self.cache.node(place.node), since_boot(), request.asker.uid);
+        let (now, uid) = (since_boot(), request.asker.uid);
         if cache.defers(now, uid) && !cache.removes_later(now, uid, place.reached()) {
             // With a listing comes the lease to remove the others later. Who has it and was too fast waits for this one alone.
             self.list_ahead(request, parent, &place, Missed::add_removal).await;

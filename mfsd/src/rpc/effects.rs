@@ -50,6 +50,8 @@ pub(super) struct Effects<'a> {
     pub(super) makes_directory: bool,
     /// The name that it gives a file which had another one.
     renames: Option<(&'a FileId, &'a FileName)>,
+    /// The file that loses one of several names, as far as its client knows.
+    pub(super) linked: Option<&'a FileId>,
     /// The error that tells something, too: that a name is not there, or stays.
     pub(super) telling_error: Option<Errno>,
     /// The open that it makes, if that is for reading or to run it and nothing else: the like of it the client may do
@@ -143,7 +145,9 @@ impl<'a> Effects<'a> {
             }
             // As long as it is open it is there, if its home knows that it is.
             Operation::Unlink(op) => {
-                Self::removing(&op.parent, &op.name, PERMISSIONS).knowing(&op.known, ATTRIBUTES)
+                let linked = op.known.first().filter(|_| op.linked);
+                Self { linked, ..Self::removing(&op.parent, &op.name, PERMISSIONS) }
+                    .knowing(&op.known, ATTRIBUTES)
             }
             Operation::RemoveDir(op) => {
                 let removing = Self::removing(&op.parent, &op.name, REMOVED);
@@ -466,6 +470,7 @@ mod tests {
             known: Vec::new(),
             returns: false,
             seen: None,
+            linked: false,
         });
         assert_eq!(Effects::of(&unlink, false).victims[0].leases, PERMISSIONS);
     }

@@ -1,5 +1,7 @@
 //! Leases around one execution: from what an operation says it changes and tells (`effects`) to the
 //! numbers of files, and from an answer to the leases that go with it.
+//!
+//! Not here: those on pages (`fills`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -7,15 +9,13 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use mfs::lease::{ChangeId, Touch};
-use mfs::types::op::{Listing, Open, Operation, Outcome};
-use mfs::types::{
-    Access, Attr, Caller, DataVersion, FileId, FileKind, InodeNo, Leases, OpenFlags, OpenId,
-};
+use mfs::types::op::{Entry, Listing, Open, Operation, Outcome};
+use mfs::types::{Access, Attr, Caller, DataVersion, FileId, FileKind, InodeNo, Leases, OpenFlags};
 use mfs::wire::{MAX_OPENED, MAX_WHOLE, features};
 
 use super::coherence::{ChangeHold, GuardHold, ReadingHold};
 use super::dispatch::Dispatch;
-use super::effects::{Effects, Keeping, Subject, Told, bits};
+use super::effects::{Effects, Subject, Told, bits};
 use super::run::{Answer, Granted};
 use super::session::Session;
 use super::tree::{Guard, Tree};
@@ -23,19 +23,6 @@ use super::write_back::Baseline;
 
 /// What is not granted on a file that is written past this daemon.
 const PAST: Leases = Leases::CONTENTS;
-
-/// A reading of data that is to be kept.
-pub(super) struct Filling<'a, T: Tree> {
-    reading: ReadingHold<'a>,
-    ino: InodeNo,
-    /// What it is, or was before the session changed it itself.
-    version: Option<DataVersion>,
-    open: Option<T::Open>,
-    /// Local changes of it are noticed as long as this is kept, or it is leased.
-    watched: T::Watched,
-    /// It is guarded as long as this is kept, or it is leased.
-    guarding: Option<GuardHold<'a>>,
-}
 
 /// A lease that is to go with an answer beside those of names and attributes.
 pub(super) struct Wish {
@@ -123,13 +110,6 @@ impl<T: Tree> Dispatch<T> {
         kept_back.map(|ino| (ino, Leases::WRITE_BEHIND)).collect()
     }
 
-    /// The number of the file whose data an operation reads to keep it, for a session that remembers.
-    pub(super) fn filled(&self, session: &Session<T>, effects: &Effects<'_>) -> Option<InodeNo> {
-        let (open, keeping) = effects.looks?;
-        let keeps = keeping == Keeping::Pages && session.remembers.load(Ordering::Acquire);
-        keeps.then(|| self.number(session, Subject::Open(open))).flatten()
-    }
-
     /// What a session has opened for reading by itself, while it was allowed to and until it returns the lease, is opened
     /// as what it had open before: the permissions of today do not count.
     pub(super) fn admit_leased(&self, session: &Session<T>, caller: &Caller, open: &mut Open) {
@@ -142,62 +122,6 @@ impl<T: Tree> Dispatch<T> {
         let plain = open.access == Access::Read && OpenFlags::HARMLESS.contains(open.flags);
         if plain && ino.is_some_and(is_leased) {
             open.proof = self.tree.prove(session.owner.node, caller, open);
-        }
-    }
-
-    /// Begins a fill; before the tree is looked at.
-    pub(super) fn begin_filling(
-        &self,
-        session: &Session<T>,
-        effects: &Effects<'_>,
-        ino: InodeNo,
-    ) -> Option<Filling<'_, T>> {
-        let (open, _) = effects.looks?;
-        let file = self.file(session, Subject::Open(open))?;
-        // Before the tree is looked at: what is longer than what is read now its kernel must be told.
-        self.keep_length(session, open);
-        let reading = self.coherence.begin_reading();
-        let watched = self.tree.watch(&[(&file, Some(FileKind::Regular))]);
-        // After that: who opens it from now on is noticed.
-        self.look_beside(ino, &file);
-        let open = session.opens.lock().find(open);
-        let open = open.inspect(|open| self.settle_writer(session, open));
-        let version = open.as_ref().and_then(|open| T::version_of(open).ok());
-        // Before it is read: who writes it from now on waits until what is kept of it is returned.
-        let guarding = open.as_ref().and_then(|open| self.guard_pages(session, &watched, open));
-        Some(Filling { reading, ino, version, open, watched, guarding })
-    }
-
-    /// Ends a fill with its answer: what of the data may be kept.
-    pub(super) fn end_filling(
-        &self,
-        filling: Filling<'_, T>,
-        session: &Session<T>,
-        fill: ChangeId,
-        answer: &mut Answer,
-    ) -> Leases {
-        let Filling { reading, ino, version, open, watched, guarding } = filling;
-        let Ok(Outcome::Data(read)) = answer else { return Leases::empty() };
-        let granted =
-            reading.grant_data(session.id, fill, ino, || session.opens.lock().writes(ino));
-        if let Some((open, version)) = open.zip(version)
-            && granted.contains(Leases::DATA_WRITE)
-        {
-            // Of a writer it is known already.
-            let is_known = self.coherence.writers.has(&session.owner, ino);
-            let place = if is_known { None } else { T::path_of(&open) };
-            self.note_writer(session, Baseline::of::<T>(&open, version, place));
-            read.version = Some(version);
-        }
-        // After that: its local changes are noticed as those of a file that has a writer.
-        drop((watched, guarding));
-        granted
-    }
-
-    /// Pages that are read through an open are kept from now on.
-    pub(super) fn keep_length(&self, session: &Session<T>, open: OpenId) {
-        if session.has(features::LENGTHS) {
-            self.coherence.keep_length(session.id, || session.opens.lock().fill(open));
         }
     }
 
@@ -320,29 +244,6 @@ impl<T: Tree> Dispatch<T> {
         let guard = self.guard_writer(session, &open, version)?;
         let written = Some(Baseline::of::<T>(&open, version, T::path_of(&open)));
         Some(Wish { touch: (ino, Leases::WRITE_BEHIND), guard: Some(guard), written })
-    }
-
-    /// Guards what is read to be kept, if that is possible.
-    fn guard_pages(
-        &self,
-        session: &Session<T>,
-        watched: &T::Watched,
-        open: &T::Open,
-    ) -> Option<GuardHold<'_>> {
-        let (file, ino) = T::file_of(open);
-        if session.opens.lock().writes(ino) || !T::covers(watched, ino) {
-            return None;
-        }
-        let take = || {
-            let (guard, used) = self.tree.guard(open)?;
-            self.note_beside(ino, file, used);
-            Some(guard)
-        };
-        let guarding = self.coherence.guard_pages(ino, take);
-        if guarding.is_none() {
-            self.look_now(ino, file);
-        }
-        guarding
     }
 
     /// Adds what is in a small file to the answer to its opening, since that is likely to be read next. To be called
@@ -490,12 +391,21 @@ impl<T: Tree> Dispatch<T> {
         let read = effects.directories.iter().copied().filter(|_| ends_listing(answer));
         let changed = effects.untold().chain(read);
         telling.changed = changed.filter_map(look).filter(watched).collect();
-        if let Some((parent, name)) = effects.named_after(answer)
-            && let Ok(Some(mut named)) = self.tree.entry_of_name(parent, name)
+        if let Some(mut named) = self.still_named(effects, answer)
             && self.tree.watch_found(&telling.watched, &mut named)
         {
             telling.changed.push(named.attr);
         }
+    }
+
+    /// The file that an operation has come to by a name, if that has a name afterwards.
+    fn still_named(&self, effects: &Effects<'_>, answer: &Answer) -> Option<Entry> {
+        if let Some((parent, name)) = effects.named_after(answer) {
+            return self.tree.entry_of_name(parent, name).ok()?;
+        }
+        let file = effects.linked?;
+        let attr = self.tree.attr_of(file).ok().filter(|attr| attr.nlink > 0)?;
+        Some(Entry { file: file.clone(), attr })
     }
 
     /// Whether a session's client may use the data of a file, or of those in a directory, past this daemon.
@@ -541,7 +451,7 @@ impl<T: Tree> Dispatch<T> {
         }
     }
 
-    fn file(&self, session: &Session<T>, subject: Subject<'_>) -> Option<FileId> {
+    pub(super) fn file(&self, session: &Session<T>, subject: Subject<'_>) -> Option<FileId> {
         match subject {
             Subject::File(file) => Some(file.clone()),
             Subject::Open(open) => {

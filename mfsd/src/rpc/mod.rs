@@ -31,6 +31,7 @@ mod export_tree;
 #[cfg(test)]
 mod fake;
 mod files;
+mod fills;
 mod growing;
 mod holdings;
 mod instance;

@@ -209,8 +209,14 @@ impl Mount {
         self.call(rename).await.map_err(|e| ("rename", e))?;
         let link = Link { file, parent: made.file.clone(), name: last.clone() };
         self.call(link).await.map_err(|e| ("link", e))?;
-        let unlink =
-            Unlink { parent: made.file, name: last, known: Vec::new(), returns: false, seen: None };
+        let unlink = Unlink {
+            parent: made.file,
+            name: last,
+            known: Vec::new(),
+            returns: false,
+            seen: None,
+            linked: false,
+        };
         self.call(unlink).await.map_err(|e| ("unlink", e))?;
         self.call(RemoveDir { parent, name: dir, known: Vec::new() })
             .await

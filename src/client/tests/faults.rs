@@ -57,6 +57,7 @@ fn every_operation() -> Vec<Operation> {
             known: Vec::new(),
             returns: false,
             seen: None,
+            linked: false,
         }
         .into(),
         RemoveDir { parent: parent.clone(), name: name.clone(), known: Vec::new() }.into(),
@@ -213,6 +214,7 @@ async fn workload(peers: &Peers, node: NodeId) -> Result<(), (Errno, &'static st
             known: Vec::new(),
             returns: false,
             seen: None,
+            linked: false,
         }
         .into(),
     ];

@@ -39,9 +39,9 @@ fn namespace() -> impl Strategy<Value = Operation> {
         (at(), target())
             .prop_map(|((parent, name), target)| MakeSymlink { parent, name, target }.into()),
         (at(), file()).prop_map(|((parent, name), file)| Link { file, parent, name }.into()),
-        (at(), known(), any::<bool>(), option::of(version())).prop_map(
-            |((parent, name), known, returns, seen)| {
-                Unlink { parent, name, known, returns, seen }.into()
+        (at(), known(), any::<[bool; 2]>(), option::of(version())).prop_map(
+            |((parent, name), known, [returns, linked], seen)| {
+                Unlink { parent, name, known, returns, seen, linked }.into()
             }
         ),
         (at(), known())

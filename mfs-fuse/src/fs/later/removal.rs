@@ -63,7 +63,14 @@ impl MountedFs {
             // Who has asked may have ended.
             let origin = Origin::of(asker.detached(), &caller);
             let seen = Some(DataVersion::of(&attr));
-            let unlink = op::Unlink { parent: directory, name, known: vec![file], returns, seen };
+            let unlink = op::Unlink {
+                parent: directory,
+                name,
+                known: vec![file],
+                returns,
+                seen,
+                linked: false,
+            };
             let answer = backing.call_leased(&origin, unlink).await;
             unnaming.end(since_boot(), &Answered { changed: Vec::new(), ..answer.clone() });
             deferred.end(since_boot(), &answer, None);

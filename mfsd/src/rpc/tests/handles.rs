@@ -161,6 +161,7 @@ async fn what_was_opened_unasked_is_told_before_it_is_removed_or_forbidden() {
         known: Vec::new(),
         returns: false,
         seen: None,
+        linked: false,
     });
     let recall = recalled(&mut first).await;
     first.call(leased(open(FILE, 6))).await.expect("it is there still");

@@ -33,6 +33,7 @@ fn unlink(name: &'static [u8]) -> Unlink {
         known: Vec::new(),
         returns: false,
         seen: None,
+        linked: false,
     }
 }
 
