@@ -151,3 +151,17 @@ fn a_file_that_loses_one_of_its_names_stays_remembered_until_another_changes_it(
     let look = format!("stat -c '%h %z' {TOP}/1/1");
     assert_eq!(n2.run(&look), n1.run("stat -c '2 %z' /data/top/1/1"));
 }
+
+/// As rsync does.
+#[test]
+fn own_directories_are_not_listed_for_who_sets_up_each_new_file_by_its_name() {
+    let cluster = filled();
+    let n1 = cluster.node(1);
+    n1.run(&format!(
+        "cd {TOP} && python3 -I -c \"import os
+for d in range(100, 200):
+    os.mkdir(str(d))
+    for f in (f'{{d}}/a', f'{{d}}/b'): open(f, 'w').close(); os.stat(f); os.utime(f); os.chmod(f, 0o600); os.rename(f, f + '.done')\""
+    ));
+    assert!(n1.sent("ReadDir") < 40, "{}", n1.mount_figures());
+}

@@ -65,6 +65,9 @@ const MOMENT: Duration = Duration::from_millis(100);
 /// Looks at a directory of the own node before mfsd is asked for a lease on it: together they cost several times as much.
 const LOOKS: u32 = 64;
 
+/// So many looks at a new file are taken for those of its maker, who sets its times, owner and mode by its name, and renames it.
+const MAKERS_LOOKS: u32 = 8;
+
 /// How many more entries are to be fetched, and who is told of those that are there.
 type Wanted = (u32, Option<Stretches>);
 
@@ -81,6 +84,8 @@ pub(super) struct Missed {
     looks: u32,
     /// How often directories in it were, as paths led through them.
     passes: u32,
+    /// The file that this mount has made there last, and how many more looks at it are not counted.
+    new: Option<(InodeNo, u32)>,
 }
 
 /// The directory that was listed last, if that was only in part: the next time it goes on from there.
@@ -108,7 +113,15 @@ struct Beside(watch::Sender<Option<InodeNo>>);
 
 impl Default for Missed {
     fn default() -> Self {
-        Self { names: 0, next: FIRST, listed: None, last: Duration::ZERO, looks: 0, passes: 0 }
+        Self {
+            names: 0,
+            next: FIRST,
+            listed: None,
+            last: Duration::ZERO,
+            looks: 0,
+            passes: 0,
+            new: None,
+        }
     }
 }
 
@@ -159,6 +172,20 @@ impl Missed {
     pub(super) const fn discount(&mut self, _: Duration) -> Option<u32> {
         self.names = self.names.saturating_sub(1);
         None
+    }
+
+    /// A file was made there, on the own node.
+    pub(super) const fn note_made(&mut self, file: InodeNo) -> Option<u32> {
+        self.new = Some((file, MAKERS_LOOKS));
+        None
+    }
+
+    /// A file is looked at. How many such looks are left, if this one does not count: who fills a directory gains nothing by a
+    /// listing, which has only the files that he is done with.
+    pub(super) fn take_makers_look(&mut self, file: InodeNo) -> Option<u32> {
+        let (_, left) = self.new.as_mut().filter(|(new, _)| *new == file)?;
+        *left = left.checked_sub(1)?;
+        Some(*left)
     }
 
     /// The next one that is missed counts for all.

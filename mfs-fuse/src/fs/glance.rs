@@ -126,6 +126,15 @@ impl MountedFs {
             Subject::File { home, .. } => Some(home),
             _ => cache.root().map(|(_, home)| home),
         };
+        let found = self.seen(&subject, name);
+        let is_makers = |home: &InodeNo| {
+            let Some(Ok(Entry { attr, .. })) = &found else { return false };
+            cache
+                .missed(since_boot(), *home, |missed, _| missed.take_makers_look(attr.ino))
+                .is_some()
+        };
+        // Where it counts as missed.
+        let home = home.filter(|home| !is_makers(home));
         // The usual way lists the directory then.
         if let Some(home) = home.filter(|_| self.own(&subject).is_some()) {
             if cache.is_walked(since_boot(), home) {
@@ -135,7 +144,7 @@ impl MountedFs {
                 return None;
             }
         }
-        let found = self.seen(&subject, name)?;
+        let found = found?;
         if matches!(subject, Subject::NodeRoot(_)) {
             self.note_point(node, name, &found);
         }

@@ -168,10 +168,14 @@ impl MountedFs {
         (home, is_new): (InodeNo, bool),
         attr: Attr,
     ) -> (Attr, Believed) {
-        if !is_new || (attr.kind != FileKind::Directory && self.is_used_directly(attr.ino)) {
+        let cache = self.cache.node(node);
+        let is_own_file = attr.kind != FileKind::Directory && self.is_used_directly(attr.ino);
+        if is_own_file && let Some((_, parent)) = self.home_of(at.0) {
+            cache.missed(since_boot(), parent, |missed, _| missed.note_made(home));
+        }
+        if !is_new || is_own_file {
             return (attr, Believed::NOTHING);
         }
-        let cache = self.cache.node(node);
         // Beside others its name could only be followed (`cache::followed`), and who removes it, as one that is a lock, would wait.
         let is_remembered =
             || self.home_of(at.0).is_some_and(|(_, parent)| cache.file_of(parent, at.1).is_some());
