@@ -6,6 +6,7 @@ import mmap
 import os
 import random
 import resource
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -67,6 +68,27 @@ def calls(directory, inputs):
         base.executescript("PRAGMA journal_mode = wal; PRAGMA synchronous = FULL; CREATE TABLE t(i)")
         yield "sqlite, a transaction of one row, write-ahead log", growth.each(base.execute, ["INSERT INTO t VALUES(1)"] * 200)
     yield "rm -r of both", timed(["rm", "-r", top])
+
+
+def copies(directory, inputs):
+    """Programs that come back by its name to each file that they have made."""
+    top = f"{directory}/top"
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as source:
+        run(f"tar xf {inputs}/tree-small.tar -C {source}")
+        yield "shutil.copytree of a small source tree", growth.each(lambda to: shutil.copytree(source, to), [top])
+    yield "git add and commit of it", timed(f"cd {top} && git init -q && git add -A && git -c user.name=a -c user.email=a@b commit -qm all")
+    run(["rm", "-rf", top])
+
+
+def paced(directory, _inputs):
+    """Files with pauses between them, which are not counted."""
+    top, taken = f"{directory}/top", 0
+    os.mkdir(top)
+    for number in range(200):
+        time.sleep(0.01 * (number % 2))
+        taken += growth.each(lambda name: os.close(os.open(name, os.O_CREAT | os.O_WRONLY)), [f"{top}/{number}"])
+    yield "create a file, two every 10 ms", taken / 200
+    run(["rm", "-r", top])
 
 
 def mixed(directory, inputs):
@@ -564,7 +586,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
-    "user": user, "calls": calls, "orders": orders, "pictures": pictures}
+    "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
