@@ -255,7 +255,34 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::{NOW, entry, node_with};
     use super::*;
+
+    #[test]
+    fn permissions_outlast_changes_of_names_but_no_break_in_their_leases() {
+        for lost in [Leases::PLACE, Leases::WRITE_BEHIND] {
+            let (node, Entry { file, attr }) = (node_with(0), entry(2, 0));
+            let (home, all) =
+                (attr.ino, Leases::ATTRIBUTES | Leases::DIRECTORY | Leases::WRITE_BEHIND);
+            node.with(|inner| {
+                inner.note(NOW, inner.holder.stamp(), home, all, |memory| memory.set_attr(&attr));
+                inner.memory.reach(home, &file);
+                inner.memory.set_empty(home);
+                inner.kept_names.insert(home, KeptNames::new(&file, NOW));
+            });
+            for name in (0..100).map(|number| FileName::parse(number.to_string()).unwrap()) {
+                let change = Deferred::creation(&node, NOW, Reached { home, file: &file }, &name);
+                change.unwrap().end(NOW, &Answered::without(Ok(())), None);
+                assert_eq!(node.attr_if_held(NOW, home), None);
+                assert_eq!(node.kept_permissions(NOW, home).as_ref(), Some(&attr));
+            }
+            node.with(|inner| {
+                inner.holder.recall(home, lost);
+                assert_eq!(inner.holder.grant(NOW, inner.holder.stamp(), home, lost), lost);
+            });
+            assert_eq!(node.kept_permissions(NOW, home), None, "{lost:?}");
+        }
+    }
 
     #[test]
     fn a_lease_is_not_idle_while_something_that_was_answered_is_under_way() {
