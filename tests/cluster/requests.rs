@@ -132,7 +132,7 @@ fn attributes_that_were_asked_of_the_home_are_not_asked_for_again() {
         line,
     );
     assert!(
-        asked < 490,
+        asked < 470,
         "LOOKUP, RENAME, and GETATTR of the directory and the file for each: {asked}"
     );
 }
