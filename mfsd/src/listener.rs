@@ -16,17 +16,15 @@ use std::time::{Duration, SystemTime};
 use mfs::clock;
 use mfs::config::{Config, Transport};
 use mfs::identity::Credentials;
-use mfs::net::{plaintext, tcp};
+use mfs::net::{TlsStream, plaintext};
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics;
 use rustls::pki_types::UnixTime;
 use socket2::{Domain, Protocol, Socket, Type};
-use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Sleep;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
@@ -67,7 +65,7 @@ pub(crate) struct PeerStream {
 }
 
 enum Stream {
-    Tls(Box<TlsStream<BufReader<TcpStream>>>),
+    Tls(Box<TlsStream<TcpStream>>),
     Plain(TcpStream),
 }
 
@@ -233,16 +231,14 @@ impl Door {
             return self.meet_plain(stream, remote, number).await;
         }
         let credentials = self.credentials.borrow().clone();
-        let acceptor = TlsAcceptor::from(credentials.server_config());
-        let mut tls = acceptor.accept(tcp::for_tls(stream)).await?;
-        tls.get_mut().1.set_buffer_limit(Some(tcp::SENT_AT_ONCE));
+        let tls = TlsStream::accept(stream, credentials.server_config()).await?;
         let now = clock::time_of_day().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let now = UnixTime::since_unix_epoch(now);
         // Looked at again with the trust of now, for a removal during the handshake.
         let credentials = self.credentials.borrow().clone();
-        let peer = credentials.peer_of(tls.get_ref().1.peer_certificates(), now)?;
+        let peer = credentials.peer_of(tls.peer_certificates(), now)?;
         let node = peer.map(|certificate| certificate.node);
-        let admission = self.connections.admit(node, tls.get_ref().0.get_ref())?;
+        let admission = self.connections.admit(node, tls.socket())?;
         let peer = node.map(|node| Peer { node, origin: Origin::Remote, connection: number });
         let until = peer.is_none().then(|| Box::pin(tokio::time::sleep(STRANGER_TIMEOUT)));
         let (stream, connection) = (Stream::Tls(Box::new(tls)), Connection { peer, remote });

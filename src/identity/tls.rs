@@ -48,12 +48,14 @@ impl Credentials {
             .with_single_cert(identity.chain().to_vec(), key())?;
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
-        let client = ClientConfig::builder_with_provider(provider())
+        server.send_tls13_tickets = 0; // a mount ends a connection that brings one
+        server.enable_secret_extraction = true; // for `net::TlsStream`
+        let mut client = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_client_auth_cert(identity.chain().to_vec(), key())?;
+        client.enable_secret_extraction = true;
         let client = finish_client(client);
         Ok(Self { identity, server: Arc::new(server), client })
     }

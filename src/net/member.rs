@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
-use tokio_rustls::TlsConnector;
 
 use super::connect::{ConnectError, Connector, Dialling, HANDSHAKE_TIMEOUT, IoStream};
-use super::{plaintext, tcp};
+use super::{TlsStream, plaintext, tcp};
 use crate::identity::{Credentials, server_name};
 use crate::membership::Member;
 use crate::types::NodeId;
@@ -61,12 +60,9 @@ impl MemberConnector {
                 Ok(Box::new(stream))
             }
             Transport::Tls(credentials) => {
-                let connector = TlsConnector::from(credentials.client_config());
-                match connector.connect(server_name(member.id), tcp::for_tls(stream)).await {
-                    Ok(mut stream) => {
-                        stream.get_mut().1.set_buffer_limit(Some(tcp::SENT_AT_ONCE));
-                        Ok(Box::new(stream))
-                    }
+                let (config, name) = (credentials.client_config(), server_name(member.id));
+                match TlsStream::connect(stream, config, name).await {
+                    Ok(stream) => Ok(Box::new(stream)),
                     Err(error) if is_distrust(&error) => {
                         Err(ConnectError::Untrusted(error.to_string()))
                     }
@@ -112,7 +108,7 @@ fn is_distrust(error: &io::Error) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::net::SocketAddr;
 
@@ -129,7 +125,11 @@ mod tests {
     use crate::types::{NodeName, NodeNumber};
 
     /// Credentials of a new node of the authority's cluster, in which `removed` were removed.
-    fn credentials(authority: &Authority, key: NodeKey, removed: &[NodeId]) -> Arc<Credentials> {
+    pub(in crate::net) fn credentials(
+        authority: &Authority,
+        key: NodeKey,
+        removed: &[NodeId],
+    ) -> Arc<Credentials> {
         let now = clock::unix_seconds();
         let cluster = ClusterId::of_authority(&authority.digest());
         let register = Register {

@@ -15,9 +15,11 @@ pub mod observed;
 pub mod plaintext;
 mod sys;
 pub mod tcp;
+mod tls;
 
 pub use backoff::{Backoff, BackoffError, BackoffSettings};
 pub use connect::{ConnectError, Connector, Dialling, IoStream};
 pub use deadline::Deadline;
 pub use member::{MemberConnector, Transport};
 pub use observed::{Fate, Observed, Pulse};
+pub use tls::TlsStream;

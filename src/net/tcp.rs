@@ -6,7 +6,6 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -25,19 +24,6 @@ const USER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// After how much silence the kernel probes, and how often. The kernel knows whole seconds here.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
-
-/// How much is taken from a socket at a time that TLS reads: eight of its records. By itself rustls 0.23 asks for 4 KiB
-/// at a time, which makes 256 system calls for each mebibyte.
-const TAKEN: usize = 128 << 10;
-
-/// How many bytes TLS encrypts before it gives them to the socket. Each of those calls may wake the peer, and by itself rustls 0.23
-/// makes sixteen for a mebibyte.
-pub const SENT_AT_ONCE: usize = 256 << 10;
-
-/// A connection for TLS to read from.
-pub fn for_tls(stream: TcpStream) -> BufReader<TcpStream> {
-    BufReader::with_capacity(TAKEN, stream)
-}
 
 /// Dials the addresses, the best first, until one answers.
 ///
