@@ -437,7 +437,7 @@ impl Port {
             opened
         };
         // A reader who has come so far may have met a lease, for which this thread must not wait.
-        if access.writes() {
+        if access.writes() || flags.contains(OpenFlags::EXECUTE) {
             self.answer_in(ino, "open", reply, work);
         } else {
             self.answer("open", reply, work);

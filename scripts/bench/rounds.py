@@ -70,6 +70,16 @@ def calls(directory, inputs):
     yield "rm -r of both", timed(["rm", "-r", top])
 
 
+def starts(directory, _inputs):
+    """Programs that do next to nothing. In the tree of its home a job finds the dynamic linker there, too."""
+    if not os.listdir(directory):
+        run(f"cp --parents -L /bin/true $(ldd /bin/true | grep -o '/[^ ]*') {directory}")
+    os.chdir(directory)
+    yield "start a program", repeated(200, "bin/true")
+    os.chroot(".")
+    yield "the same in the tree of its home", growth.each(lambda _: os.waitpid(os.posix_spawn("/bin/true", ["true"], {}), 0), range(200))
+
+
 def copies(directory, inputs):
     """Programs that come back by its name to each file that they have made."""
     top = f"{directory}/top"
@@ -586,7 +596,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
-    "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced}
+    "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -12,7 +12,7 @@ use foldhash::HashMap;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use smallvec::SmallVec;
 
-use super::{Claim, Claimed, Of, SLICES, Table, Whole, bits, open, part_of, slice_of};
+use super::{Claim, Claimed, Of, SLICES, Table, Use, Whole, bits, open, part_of, slice_of};
 use crate::clock;
 use crate::sync::Mutex;
 use crate::types::{Incarnation, InodeNo};
@@ -55,6 +55,7 @@ impl Consent {
         let takeovers = table.whole(Whole::Takeovers).fetch_add(1, SeqCst) + 1;
         let Claimed { files: by, .. } = takeovers.into();
         table.fill(&Table::CLAIMS, Claimed { by, files: 0 }.into());
+        table.fill_uses(Use::Writers, Claimed { by, files: 0 }.into());
         Ok(Self(Some(Given { table, file, by, claims: Mutex::default() })))
     }
 
@@ -78,17 +79,22 @@ impl Consent {
         if has_mount && fcntl_lock(file, FlockOperation::NonBlockingLockExclusive).is_ok() {
             table.whole(Whole::Client).store(0, SeqCst);
             table.whole(Whole::Process).store(0, SeqCst);
-            table.fill(&Table::DOINGS, 0);
+            table.end_doings();
             // Closed, it is unlocked, too.
             let _ = fcntl_lock(file, FlockOperation::NonBlockingUnlock);
         }
     }
 
-    const fn table(&self) -> Option<&Table> {
+    pub(super) const fn table(&self) -> Option<&Table> {
         match &self.0 {
             Some(given) => Some(&given.table),
             None => None,
         }
+    }
+
+    /// Whose claims are this one's.
+    pub(super) fn by(&self) -> Option<u32> {
+        self.0.as_ref().map(|given| given.by)
     }
 
     /// Whether there is a table.

@@ -15,9 +15,12 @@
 //! Bloom filter of them (B. H. Bloom, Space/time trade-offs in hash coding with allowable errors, 1970). Beyond some 100,000 claims
 //! that says yes too often, so each eighth of a part has one, too. They lie behind all that earlier builds know of the table.
 //!
+//! The mount starts programs by itself, too (`programs`).
+//!
 //! One mount of the node has the right to this, by a lock on the table; others ask for everything.
 
 mod giver;
+mod programs;
 mod taker;
 
 use std::fs::{File, OpenOptions};
@@ -27,6 +30,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use giver::Consent;
+use programs::Use;
+pub use programs::{DirectRun, WriterHold};
 pub use taker::{DirectChange, DirectChanges, DirectWriting};
 
 use crate::types::InodeNo;
@@ -86,7 +91,10 @@ enum Of {
 /// Where the words of the slices begin: for each part those of its contents, then those of its names.
 const SLICED: usize = Whole::End as usize + PARTS * Of::End as usize;
 
-const WORDS: usize = SLICED + PARTS * Table::CLAIMS.len() * SLICES;
+/// Where those of programs begin.
+const PROGRAMS: usize = SLICED + PARTS * Table::CLAIMS.len() * SLICES;
+
+const WORDS: usize = PROGRAMS + PARTS * Use::End as usize;
 
 /// A word of claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,9 +115,6 @@ struct Table(Mapping);
 impl Table {
     /// All words of claims.
     const CLAIMS: [Of; 2] = [Of::Contents, Of::Names];
-
-    /// Those of what the mount does at the moment.
-    const DOINGS: [Of; 2] = [Of::Changes, Of::Writers];
 
     fn of(file: &File) -> io::Result<Self> {
         Mapping::of(file, WORDS).map(Self)
@@ -140,6 +145,12 @@ impl Table {
             let slice = Claimed::from(self.slice(ino, word, slice_of(ino)).load(Ordering::SeqCst));
             slice.by != part.by || slice.has(ino)
         }
+    }
+
+    /// Ends all that a mount was doing.
+    fn end_doings(&self) {
+        self.fill(&[Of::Changes, Of::Writers], 0);
+        self.fill_uses(Use::Runs, 0);
     }
 
     /// Gives these words this value in all parts.
@@ -209,7 +220,7 @@ mod tests {
 
     const ONE: InodeNo = InodeNo::FIRST;
 
-    fn both(runtime: &Path) -> (Consent, Arc<DirectChanges>) {
+    pub(super) fn both(runtime: &Path) -> (Consent, Arc<DirectChanges>) {
         let mfsd = Consent::open(runtime).unwrap();
         let mount = DirectChanges::open(runtime, Incarnation::FIRST).unwrap();
         mfsd.permit();

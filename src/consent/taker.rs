@@ -16,7 +16,7 @@ use crate::types::{Incarnation, InodeNo};
 /// gives up the lock that others of the same process have on it (fcntl_locking(2)), and who opens it begins to count anew.
 #[derive(Debug)]
 pub struct DirectChanges {
-    table: Table,
+    pub(super) table: Table,
     /// Locked by this process.
     file: File,
 }
@@ -50,7 +50,7 @@ impl DirectChanges {
         rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?;
         let table = Table::of(&file)?;
         // Of a mount that was killed.
-        table.fill(&Table::DOINGS, 0);
+        table.end_doings();
         table.whole(Whole::Process).store(std::process::id().into(), SeqCst);
         let changes = Self { table, file };
         changes.serve(client);
@@ -83,8 +83,12 @@ impl DirectChanges {
 
     fn is_free(&self, ino: InodeNo, of: &[Of]) -> bool {
         // In this order: a new daemon makes all claims 0 after it has forbidden everything.
-        of.iter().all(|claims| !self.table.is_claimed(ino, *claims))
-            && self.table.whole(Whole::Closed).load(SeqCst) == 0
+        of.iter().all(|claims| !self.table.is_claimed(ino, *claims)) && self.is_permitted()
+    }
+
+    /// Whether anything may be done without asking.
+    pub(super) fn is_permitted(&self) -> bool {
+        self.table.whole(Whole::Closed).load(SeqCst) == 0
     }
 
     fn end(&self, ino: InodeNo, word: Of) {

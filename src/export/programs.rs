@@ -1,17 +1,18 @@
 //! Which files run as programs and which are open for writing: never both.
 //!
 //! On one machine the kernel sees to that (ETXTBSY). Between nodes it is decided here, where all opens of a
-//! file meet, those of the home's own direct mount included: it opens here, too, the programs that it writes or runs. A
-//! local process that writes beside all mounts keeps others from running the file; that others run it is not
+//! file meet, those of the home's own direct mount included: it opens here, too, the programs that it writes, and writes down
+//! those that it runs (`consent`). A local process that writes beside all mounts keeps others from running the file; that others run it is not
 //! known to the kernel, and does not keep a local process from writing it.
 //!
 //! Lock order: `Programs::uses` is a leaf.
 
 use std::collections::HashMap;
 use std::os::fd::BorrowedFd;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use super::kernel_lease;
+use super::{Export, kernel_lease};
+use crate::consent::{Consent, WriterHold};
 use crate::sync::Mutex;
 use crate::types::{Errno, InodeNo};
 
@@ -19,6 +20,8 @@ use crate::types::{Errno, InodeNo};
 #[derive(Debug, Default)]
 pub(super) struct Programs {
     uses: Mutex<HashMap<InodeNo, Uses>>,
+    /// Knows of those that are run without an open here.
+    consent: OnceLock<Arc<Consent>>,
 }
 
 /// What a file is opened for.
@@ -42,6 +45,16 @@ pub(super) struct Using {
     programs: Arc<Programs>,
     file: InodeNo,
     purpose: Purpose,
+    _writer: Option<WriterHold>,
+}
+
+// === impl Export ===
+
+impl Export {
+    /// From now on nobody writes what the mount of this node runs by this consent. Called again, it changes nothing.
+    pub fn heed_programs(&self, consent: Arc<Consent>) {
+        let _ = self.tree.programs.consent.set(consent);
+    }
 }
 
 // === impl Programs ===
@@ -66,6 +79,11 @@ impl Programs {
         purpose: Purpose,
         alone: bool,
     ) -> Result<Using, Errno> {
+        let consent = self.consent.get().filter(|_| purpose == Purpose::Write);
+        let writer = consent.map(|consent| consent.hold_writer(file));
+        if alone && writer.as_ref().is_some_and(WriterHold::is_run) {
+            return Err(Errno::TxtBsy);
+        }
         let mut uses = self.uses.lock();
         let of_file = uses.entry(file).or_default();
         let (own, others) = match purpose {
@@ -76,7 +94,7 @@ impl Programs {
             return Err(Errno::TxtBsy);
         }
         *own += 1;
-        Ok(Using { programs: Arc::clone(self), file, purpose })
+        Ok(Using { programs: Arc::clone(self), file, purpose, _writer: writer })
     }
 }
 

@@ -39,6 +39,7 @@ mod name_space;
 mod overtaking;
 mod power_cut;
 mod preloads;
+mod programs;
 mod recalls;
 mod remembered;
 mod requests;

@@ -1,19 +1,22 @@
 //! Changes of this node's own files that this process makes by itself, with the consent of mfsd (`mfs::consent`): as long
 //! as nobody else remembers what they change, nobody need be asked to forget it.
 //!
-//! Names, attributes, and files that are written. Not programs: who writes a file and who runs it is settled at mfsd. Nor new
+//! Names, attributes, and files that are written. Programs are started so, but not written: others may run them, which mfsd knows. Nor new
 //! directories: what is asked for in them is remembered from the first time on, which takes a lease.
 
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use mfs::client::Answered;
 use mfs::clock::since_boot;
-use mfs::consent::{DirectChange, DirectChanges};
+use mfs::consent::{DirectChange, DirectChanges, DirectRun};
 use mfs::export::{Export, Opens, in_one_go};
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
 use mfs::types::op::{Create, GetAttr, Open, Operation, Outcome};
-use mfs::types::{Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, OpenFlags, OpenId};
+use mfs::types::{
+    Access, Attr, Caller, Errno, FileId, FileName, InodeNo, Leases, OpenFlags, OpenId,
+};
 use smallvec::SmallVec;
 
 use super::acl;
@@ -37,6 +40,8 @@ pub(super) struct Direct {
 struct Inner {
     consent: Option<(Arc<DirectChanges>, Arc<NodeCache>)>,
     written: Written,
+    /// The programs that are not open at mfsd.
+    running: HashMap<OpenId, DirectRun>,
 }
 
 /// What has become of a change.
@@ -65,7 +70,7 @@ impl Local {
         let before: Vec<_> = {
             let mut inner = self.direct.inner.lock();
             inner.consent = consent;
-            inner.written.opens()
+            inner.written.opens().into_iter().chain(inner.running.keys().copied()).collect()
         };
         self.tell(origin, before).await;
     }
@@ -149,6 +154,28 @@ impl Local {
         }
     }
 
+    /// Opens a program that nobody writes, to run it. `None`: that is left to mfsd, which also says what is wrong.
+    pub(super) async fn run_here(&self, origin: &Origin<'_>, open: &Open) -> Option<Outcome> {
+        let runs = open.access == Access::Read
+            && open.flags.contains(OpenFlags::EXECUTE)
+            && OpenFlags::HARMLESS.contains(open.flags - OpenFlags::EXECUTE);
+        // There is no glance at a file system that may hang.
+        let look = GetAttr { file: open.file.clone(), open: None }.into();
+        let Ok(Outcome::Attr(attr)) = runs.then(|| self.glance(&look))?? else { return None };
+        let changes = Arc::clone(&self.direct.inner.lock().consent.as_ref()?.0);
+        let (export, opens, direct) =
+            (self.export().clone(), Arc::clone(&self.opens), Arc::clone(&self.direct));
+        let (caller, open) = (origin.caller.clone(), open.clone());
+        let work = move || {
+            let running = changes.run(attr.ino)?;
+            let opened = export.open_unless_leased(&caller, &open, &*opens).ok()?;
+            direct.inner.lock().running.insert(open.open, running);
+            MOUNT_DIRECT_OPERATIONS.count(&open.into());
+            Some(Outcome::Opened(opened))
+        };
+        self.run(move || Ok(work())).await.ok()?
+    }
+
     /// Whether a file was made here and is written yet: it has no capabilities, which whoever gives it some here must tell
     /// mfsd of.
     pub fn is_new(&self, ino: InodeNo) -> bool {
@@ -157,8 +184,10 @@ impl Local {
 
     /// An open has ended.
     pub(super) fn has_closed(&self, open: OpenId) {
-        let written = self.direct.inner.lock().written.remove(open);
-        drop(written); // without the lock
+        let mut inner = self.direct.inner.lock();
+        let ended = (inner.written.remove(open), inner.running.remove(&open));
+        drop(inner);
+        drop(ended); // without the lock
     }
 
     fn writers_of(&self, file: &FileId) -> Vec<OpenId> {
@@ -169,14 +198,14 @@ impl Local {
         self.export().number_of(file).map_or_else(Vec::new, |ino| inner.written.opens_of(ino))
     }
 
-    /// Has mfsd open files, too, that are written here.
+    /// Has mfsd open files, too, that are written or run here.
     async fn tell(&self, origin: &Origin<'_>, opens: Vec<OpenId>) {
         let Some(server) = self.server() else { return };
         // Whoever has it open was let open it.
         let origin = Origin { caller: &Caller::root(), ..*origin };
         for open in opens {
             if let Err(error) = self.open_there(server, &origin, open).await {
-                tracing::debug!(%error, "a file that is written is not open at mfsd");
+                tracing::debug!(%error, "a file that is written or run is not open at mfsd");
                 continue;
             }
             self.has_closed(open);

@@ -3,7 +3,7 @@
 //! Data bypasses mfsd: finding, reading, listing and opening go to the export itself, by the same code that
 //! mfsd runs. What changes names and attributes goes through mfsd where others remember them (`direct`); such a
 //! file that is open for writing is open there, too, so that nobody remembers what is written past it; and so is
-//! a program that runs, so that nobody writes it. Locks of jobs are taken there (`server_locks`).
+//! a program that somebody may be writing. Locks of jobs are taken there (`server_locks`).
 //!
 //! Files that the kernel would not take as backing files are not opened here (`Export::is_direct`), but as those of
 //! another node (`unpassed`).
@@ -154,9 +154,10 @@ impl Local {
                 match self.change_here(origin, operation, |_| true).await {
                     Ok(answer) => answer,
                     Err(Operation::Create(create)) => self.create(server, origin, create).await,
-                    Err(Operation::Open(open)) => {
-                        Answered::without(self.open(server, origin, open).await)
-                    }
+                    Err(Operation::Open(open)) => match self.run_here(origin, &open).await {
+                        Some(opened) => Answered::without(Ok(opened)),
+                        None => Answered::without(self.open(server, origin, open).await),
+                    },
                     Err(operation) => server.call_leased(origin, Whole(operation)).await,
                 }
             }
@@ -401,6 +402,7 @@ impl Local {
         let is_closed = !self.noted.lock().contains_key(&open)
             && self.export.release_at_once(open, &*self.opens);
         if is_closed {
+            self.has_closed(open);
             MOUNT_DIRECT_OPERATIONS.count(&Operation::Release(op::Release { open }));
         }
         is_closed

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::clock::since_boot;
+use mfs::consent::Consent;
 use mfs::ebb::{Ebb, give_back_memory};
 use mfs::export;
 use mfs::export::{
@@ -216,6 +217,10 @@ impl Tree for ExportTree {
     fn guard_alone(&self, open: &OpenFile) -> Option<Guard> {
         let lease = self.export.lease_for_writing(open)?;
         Some(Guard::new(lease, self.export.may_be_unmounted(open.file())))
+    }
+
+    fn heed_programs(&self, consent: Arc<Consent>) {
+        self.export.heed_programs(consent);
     }
 
     fn on_writers(&self, longest: Duration, wake: OnWriters) {

@@ -118,6 +118,8 @@ impl<T: Tree> FilesService<T> {
                 Consent::nowhere()
             })
         });
+        let consent = Arc::new(consent);
+        tree.heed_programs(Arc::clone(&consent));
         let terms = Terms {
             term: lease_term,
             patience: limits.patience,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mfs::consent::Consent;
 use mfs::export::{Interest, LocalChanges, LocalUse, LockRecord, OnDelegations, OnWriters};
 use mfs::types::op::{
     Create, Entry, Open, Opened, Operation, Outcome, ReadData, SetLock, TakenLock,
@@ -196,6 +197,9 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     /// Has `wake` called with the guarded files that somebody waits to write, until the tree is gone. `longest`:
     /// how long that may have to wait.
     fn on_writers(&self, _longest: Duration, _wake: OnWriters) {}
+
+    /// Has nobody write what the mount of this node runs by this consent.
+    fn heed_programs(&self, _consent: Arc<Consent>) {}
 
     /// Has `wake` called whenever there are local changes, until the tree is gone.
     fn on_local_changes(&self, wake: Box<dyn Fn() + Send>);

@@ -45,8 +45,8 @@ impl Drop for ClaimHold {
 // === impl Claims ===
 
 impl Claims {
-    pub(super) fn new(consent: Consent) -> Self {
-        Self { consent: Arc::new(consent), files: HashSet::default(), mounts: HashMap::default() }
+    pub(super) fn new(consent: Arc<Consent>) -> Self {
+        Self { consent, files: HashSet::default(), mounts: HashMap::default() }
     }
 
     /// A session of a mount of this node has begun.

@@ -143,7 +143,7 @@ impl Coherence {
         guards: usize,
         writers: Writers,
         unwritten: Unwritten,
-        consent: Consent,
+        consent: Arc<Consent>,
     ) -> Arc<Self> {
         let (kept_back, claims) = (KeptBack::new(unwritten), Claims::new(consent));
         Arc::new(Self {
@@ -477,7 +477,7 @@ mod tests {
             4,
             Writers::default(),
             Unwritten::nowhere(),
-            Consent::nowhere(),
+            Consent::nowhere().into(),
         );
         let session = SessionId::new(1).unwrap();
         let (outbox, mut inbox) = mpsc::unbounded_channel();

@@ -325,7 +325,14 @@ mod tests {
     fn coherence() -> Arc<Coherence> {
         let patience = Duration::from_secs(1);
         let terms = Terms { term: patience, patience, files_per_session: 10_000 };
-        Coherence::new(terms, None, 4, Writers::default(), Unwritten::nowhere(), Consent::nowhere())
+        Coherence::new(
+            terms,
+            None,
+            4,
+            Writers::default(),
+            Unwritten::nowhere(),
+            Consent::nowhere().into(),
+        )
     }
 
     #[test]

@@ -1,0 +1,104 @@
+//! Programs of the own node (dfsa=1): its mount starts them without mfsd, and yet nobody writes what runs, nor does run what is written.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use mfs_tests::{Cluster, Node, Setup, eventually};
+
+use crate::overtaking::restart;
+
+const LONG: Duration = Duration::from_secs(60);
+
+const PROGRAM: &str = "/mfs/n1/data/sleep";
+
+/// Has the program run meanwhile.
+const RUN: &str = "
+import subprocess, sys
+child = subprocess.Popen([sys.argv[1], '600'])
+print('begun', flush=True)
+input()
+child.kill()
+child.wait()
+";
+
+/// Has it open for writing meanwhile.
+const WRITE: &str = "
+import sys
+with open(sys.argv[1], 'r+b'):
+    print('begun', flush=True)
+    input()
+";
+
+/// As soon as n1 starts it without a message: not in the first moments of a daemon.
+fn with_program() -> Cluster {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    n1.run("cp /bin/sleep /data");
+    eventually("it is started without a message", LONG, || {
+        let before = n1.sent("Open");
+        n1.run(&format!("for n in 1 2 3; do {PROGRAM} 0; done"));
+        n1.sent("Open") == before
+    });
+    cluster
+}
+
+fn is_written(node: Node<'_>) -> bool {
+    node.run(&format!("(true 1<>{PROGRAM}) 2>/dev/null && echo yes || true")) == "yes"
+}
+
+#[test]
+fn what_was_started_without_a_message_is_not_written_nor_after_a_restart() {
+    let cluster = with_program();
+    let (n1, n2, before) = (cluster.node(1), cluster.node(2), cluster.node(1).sent("Open"));
+    let refused = || {
+        for way in
+            ["true 1<>", "true >", "python3 -c 'import os, sys; os.truncate(sys.argv[1], 0)' "]
+        {
+            let said = n2.refused(&format!("{way}{PROGRAM}"));
+            assert!(said.contains("Text file busy"), "{way}: {said}");
+        }
+    };
+    n1.run_paused(RUN, &[PROGRAM], || {
+        // One that ends does not speak for the other.
+        n1.run(&format!("{PROGRAM} 0"));
+        assert_eq!(n1.sent("Open"), before);
+        refused();
+        restart(n1);
+        refused();
+    });
+    n1.run("cmp /bin/sleep /data/sleep");
+    eventually("it is written when it has ended", LONG, || is_written(n2));
+}
+
+#[test]
+fn what_another_node_writes_is_not_started_while_mfsd_is_away() {
+    let cluster = with_program();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    for signal in ["KILL", "TERM"] {
+        n2.run_paused(WRITE, &[PROGRAM], || {
+            n1.run(&format!("kill -{signal} $(pgrep -o -x mfsd)"));
+            eventually("mfsd has ended", LONG, || !n1.has_daemon());
+            // Else the kernel would tell of the writer, by what the caretaker keeps.
+            n1.run("kill -KILL $(pgrep -x mfs-caretaker)");
+            let mut shell = n1.command("sh");
+            shell.args(["-c", &format!("touch /run/{signal}; {PROGRAM} 0")]).stderr(Stdio::piped());
+            let started = shell.spawn().expect("mfs lab exec starts");
+            eventually("it is tried", LONG, || n1.path(&format!("/run/{signal}")).exists());
+            n1.start();
+            let ended = started.wait_with_output().expect("it is a child");
+            let said = String::from_utf8_lossy(&ended.stderr);
+            assert!(said.contains("Text file busy"), "{signal}: {ended:?}");
+        });
+    }
+}
+
+#[test]
+fn what_a_mount_ran_that_was_killed_is_written() {
+    let cluster = with_program();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run_paused(RUN, &[PROGRAM], || {
+        assert!(!is_written(n2));
+        n1.run("kill -KILL $(pgrep -x mount.mfs)");
+        eventually("mfsd has cleared up", LONG, || is_written(n2));
+    });
+}
