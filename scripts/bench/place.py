@@ -1,5 +1,6 @@
 """A directory under test, as the workloads see it: its caches, and what is measured in it."""
 import json
+import mmap
 import os
 import signal
 import subprocess
@@ -7,6 +8,8 @@ import time
 from contextlib import contextmanager
 
 BRIEF_TIMES = 10
+# Bytes that the largest workload takes, at its client and at its server.
+NEEDED = 5 << 29
 
 
 class Failed(Exception):
@@ -64,11 +67,19 @@ class Place:
 
     # --- caches ---
 
+    def touch_memory(self):
+        """A virtual machine may give its host what was free for two seconds (free page reporting), and who uses that next waits for each
+        page: the first after a pause wrote at a third of the speed of the second. Not in a quick run, whose files are small."""
+        if not self.quick:
+            free = os.sysconf("SC_AVPHYS_PAGES") * mmap.PAGESIZE
+            mmap.mmap(-1, min(NEEDED, free // 2), flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
+
     def cool_client(self):
         """Empties the client's caches; the server keeps its own. False where there is no client."""
         if not self.remount:
             return False
         run(self.remount)
+        self.touch_memory()
         # What comes next must not pay for the connection.
         os.stat(self.path)
         return True
@@ -82,6 +93,7 @@ class Place:
         run(["sync", "-f", self.store], 180)
         with open("/proc/sys/vm/drop_caches", "w") as caches:
             caches.write("3")
+        self.touch_memory()
         if self.remount:
             os.stat(self.path)
         return True

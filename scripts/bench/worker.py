@@ -29,6 +29,7 @@ def play(place, group):
     try:
         run(["sync", "-f", place.store], 180)
         os.makedirs(place.work)
+        place.touch_memory()
         workloads.GROUPS[group](place)
     except (Failed, OSError, ValueError, subprocess.SubprocessError) as error:
         tell(failure=str(error))
