@@ -109,6 +109,7 @@ pub(crate) async fn run(arguments: &Arguments, inherited: Vec<OwnedFd>) -> anyho
     if let Some(node) = daemon.node.send_replace(None) {
         node.stop(GRACE, false).await;
         // What peers have open is closed by the kernel when this process ends, and not before: `caretaker` keeps it.
+        // Its writers stay counted, too, so that the mount of this node starts none of those files (`mfs::consent`).
         std::mem::forget(node);
     }
     stop.cancel();

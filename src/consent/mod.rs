@@ -94,7 +94,10 @@ const SLICED: usize = Whole::End as usize + PARTS * Of::End as usize;
 /// Where those of programs begin.
 const PROGRAMS: usize = SLICED + PARTS * Table::CLAIMS.len() * SLICES;
 
-const WORDS: usize = PROGRAMS + PARTS * Use::End as usize;
+/// The process that has begun those that run. A mount of an earlier build that takes its place does not end them.
+const RUNNER: usize = PROGRAMS + PARTS * Use::End as usize;
+
+const WORDS: usize = RUNNER + 1;
 
 /// A word of claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
-use super::{Claimed, Consent, DirectChanges, PARTS, PROGRAMS, Table, Whole, part_of};
+use super::{Claimed, Consent, DirectChanges, PARTS, PROGRAMS, RUNNER, Table, Whole, part_of};
 use crate::types::InodeNo;
 
 /// The words of a part.
@@ -115,6 +115,7 @@ impl WriterHold {
         self.consent.table().is_some_and(|table| {
             let word = table.used(part_of(self.ino), Use::Runs).load(SeqCst);
             runs_of(word, self.ino).is_some_and(|runs| runs > 0)
+                && table.0.word(RUNNER).load(SeqCst) == table.whole(Whole::Process).load(SeqCst)
         })
     }
 }
@@ -195,6 +196,14 @@ mod tests {
         assert!(!mfsd.hold_writer(ONE).is_run());
         std::mem::forget(Arc::new(next).run(ONE).unwrap());
         mfsd.look_after_mount();
+        assert!(!mfsd.hold_writer(ONE).is_run());
+    }
+
+    #[test]
+    fn nor_if_one_of_an_earlier_build_has_taken_its_place() {
+        let (_runtime, mfsd, mount) = both();
+        let _runs = mount.run(ONE).unwrap();
+        mount.table.whole(Whole::Process).fetch_add(1, SeqCst);
         assert!(!mfsd.hold_writer(ONE).is_run());
     }
 

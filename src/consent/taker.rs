@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use rustix::fs::FlockOperation;
 use smallvec::SmallVec;
 
-use super::{Of, Table, Whole, open};
+use super::{Of, RUNNER, Table, Whole, open};
 use crate::types::{Incarnation, InodeNo};
 
 /// The right to change what nobody has claimed. A process has it once, as long as [`Self::is_valid`]: who closes the table
@@ -51,6 +51,7 @@ impl DirectChanges {
         let table = Table::of(&file)?;
         // Of a mount that was killed.
         table.end_doings();
+        table.0.word(RUNNER).store(std::process::id().into(), SeqCst);
         table.whole(Whole::Process).store(std::process::id().into(), SeqCst);
         let changes = Self { table, file };
         changes.serve(client);

@@ -1,6 +1,5 @@
 //! Programs of the own node (dfsa=1): its mount starts them without mfsd, and yet nobody writes what runs, nor does run what is written.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use mfs_tests::{Cluster, Node, Setup, eventually};
@@ -21,10 +20,10 @@ child.kill()
 child.wait()
 ";
 
-/// Has it open for writing meanwhile.
+/// Has it open meanwhile, to append: of what may be kept back the mount knows anyway.
 const WRITE: &str = "
 import sys
-with open(sys.argv[1], 'r+b'):
+with open(sys.argv[1], 'ab'):
     print('begun', flush=True)
     input()
 ";
@@ -33,7 +32,7 @@ with open(sys.argv[1], 'r+b'):
 fn with_program() -> Cluster {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
-    n1.run("cp /bin/sleep /data");
+    n1.run("cp /bin/sleep /bin/true /data");
     eventually("it is started without a message", LONG, || {
         let before = n1.sent("Open");
         n1.run(&format!("for n in 1 2 3; do {PROGRAM} 0; done"));
@@ -72,22 +71,19 @@ fn what_was_started_without_a_message_is_not_written_nor_after_a_restart() {
 
 #[test]
 fn what_another_node_writes_is_not_started_while_mfsd_is_away() {
-    let cluster = with_program();
-    let (n1, n2) = (cluster.node(1), cluster.node(2));
     for signal in ["KILL", "TERM"] {
+        let cluster = with_program();
+        let (n1, n2) = (cluster.node(1), cluster.node(2));
         n2.run_paused(WRITE, &[PROGRAM], || {
             n1.run(&format!("kill -{signal} $(pgrep -o -x mfsd)"));
             eventually("mfsd has ended", LONG, || !n1.has_daemon());
             // Else the kernel would tell of the writer, by what the caretaker keeps.
             n1.run("kill -KILL $(pgrep -x mfs-caretaker)");
-            let mut shell = n1.command("sh");
-            shell.args(["-c", &format!("touch /run/{signal}; {PROGRAM} 0")]).stderr(Stdio::piped());
-            let started = shell.spawn().expect("mfs lab exec starts");
-            eventually("it is tried", LONG, || n1.path(&format!("/run/{signal}")).exists());
+            n1.run("/mfs/n1/data/true");
+            // It waits for mfsd until it is killed.
+            let ended = n1.run(&format!("timeout -s KILL 2 {PROGRAM} 0; echo $?"));
+            assert_eq!(ended, "137", "{signal}");
             n1.start();
-            let ended = started.wait_with_output().expect("it is a child");
-            let said = String::from_utf8_lossy(&ended.stderr);
-            assert!(said.contains("Text file busy"), "{signal}: {ended:?}");
         });
     }
 }
