@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use proptest::sample::select;
 use rustls::CipherSuite::{
     TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,
 };
@@ -146,15 +147,33 @@ async fn write_parts(stream: &mut Ours, parts: &[Vec<u8>]) {
 }
 
 async fn read_by(stream: &mut Ours, sizes: &[usize]) -> Vec<u8> {
-    let mut read = Vec::new();
-    for size in sizes.iter().cycle() {
-        let mut piece = vec![0; *size];
-        match stream.read(&mut piece).await.unwrap() {
-            0 => break,
-            length => read.extend_from_slice(&piece[..length]),
+    let (read, end) = read_until_end(stream, sizes).await;
+    end.unwrap();
+    read
+}
+
+async fn read_until_end(stream: &mut Ours, sizes: &[usize]) -> (Vec<u8>, io::Result<()>) {
+    let (mut read, mut sizes) = (Vec::new(), sizes.iter().cycle());
+    loop {
+        let mut piece = vec![0; *sizes.next().unwrap()];
+        match stream.read(&mut piece).await {
+            Ok(length @ 1..) => read.extend_from_slice(&piece[..length]),
+            end => return (read, end.map(drop)),
         }
     }
-    read
+}
+
+/// Lets the reader have each piece before the next.
+async fn send_by(socket: &mut DuplexStream, mut bytes: &[u8], sizes: &[usize]) {
+    for size in sizes.iter().cycle() {
+        let piece = bytes.split_off(..bytes.len().min(*size)).unwrap();
+        if piece.is_empty() {
+            break;
+        }
+        socket.write_all(piece).await.unwrap();
+        tokio::task::yield_now().await;
+    }
+    socket.shutdown().await.unwrap();
 }
 
 fn length() -> impl Strategy<Value = usize> {
@@ -167,7 +186,7 @@ proptest! {
     #[test]
     fn rustls_reads_what_is_written_and_writes_what_is_read(
         is_client: bool,
-        suite in proptest::sample::select(&SUITES[..]),
+        suite in select(&SUITES[..]),
         room in prop_oneof![Just(WIDE), 2_000..50_000_usize],
         lengths in vec(prop_oneof![1 => Just(0), 5 => length()], 0..6),
         readings in vec(length(), 1..5),
@@ -185,6 +204,47 @@ proptest! {
             (there, back)
         });
         prop_assert!(there == parts.concat() && back == there);
+    }
+
+    /// Wherever a stretch of the wire is replaced, and however it and the reading are cut.
+    #[test]
+    fn all_that_came_before_a_forgery_is_read_and_nothing_else(
+        shapes in vec((length(), prop_oneof![Just(0), 0..300_usize]), 1..12),
+        (place, removed) in (any::<prop::sample::Index>(), prop_oneof![0..3_usize, length()]),
+        inserted in vec(prop_oneof![0..25_u8, any::<u8>()], 0..8),
+        (pieces, readings) in (vec(length(), 1..5), vec(length(), 1..5)),
+    ) {
+        let (read, wanted) = block_on(async {
+            let (mut client, mut server) = pair().await;
+            let (mut wire, mut contents) = (Vec::new(), Vec::new());
+            for (length, padding) in shapes {
+                let content = data(length.min(LONGEST - 1 - padding));
+                let inner = [&content[..], &[23], &vec![0; padding]].concat();
+                wire.extend(record(&mut client, 0.into(), &inner));
+                contents.push((wire.len(), content));
+            }
+            let at = place.index(wire.len());
+            let forged = [&wire[..at], &inserted, &wire[wire.len().min(at + removed)..]].concat();
+            let same = wire.iter().zip(&forged).take_while(|(one, other)| one == other).count();
+            contents.retain(|(end, _)| *end <= same);
+            let sent = send_by(&mut client.socket, &forged, &pieces);
+            let (read, end) = tokio::join!(read_until_end(&mut server, &readings), sent).0;
+            assert!(end.is_err(), "nobody has said that there is no more");
+            (read, contents.into_iter().flat_map(|(_, content)| content).collect::<Vec<_>>())
+        });
+        prop_assert!(read == wanted);
+    }
+
+    /// A member has the key.
+    #[test]
+    fn whatever_a_peer_seals_ends_without_a_panic(
+        records in vec((select(&[0, 20, 21, 22, 23][..]), vec(select(&[0, 1, 2, 21, 22, 23, 24, 90][..]), 0..7)), 0..6),
+    ) {
+        let wire = |client: &mut Ours| {
+            records.iter().flat_map(|(kind, inner)| record(client, (*kind).into(), inner)).collect()
+        };
+        let (read, _) = block_on(read_of(wire));
+        prop_assert!(read.len() <= records.iter().map(|(_, inner)| inner.len()).sum());
     }
 
     #[test]
