@@ -88,8 +88,9 @@ pub(super) struct Driver {
     greet_by: Instant,
     /// Not before this is the bulk connection tried again.
     bulk_after: Instant,
-    /// That this client has settled, until its locks are taken again, too: the node lets others have locks when it hears that.
-    settled: Option<ReturnLease>,
+    /// That this client has reopened or settled, until its opens and locks are taken again, too: the node lets others have
+    /// theirs when it hears that.
+    settled: Vec<ReturnLease>,
 }
 
 /// The time of the runtime's timers, so that tests which hold the one hold the other.
@@ -136,7 +137,7 @@ impl Driver {
             awaited_until: None,
             greet_by: now,
             bulk_after: now,
-            settled: None,
+            settled: Vec::new(),
         }
     }
 
@@ -170,7 +171,7 @@ impl Driver {
                 }
                 returned = self.leases.returned() => {
                     if returned.files.is_empty() && self.session.is_reclaiming() {
-                        self.settled = Some(returned);
+                        self.settled.push(returned);
                     } else if let Some(open) = &self.control {
                         open.send(ClientMessage::Return(returned));
                     }
@@ -345,7 +346,7 @@ impl Driver {
         let mut also = |at: Instant| wake = Some(wake.map_or(at, |wake| wake.min(at)));
         self.reach.dies_at(now).into_iter().for_each(&mut also);
         if self.control.is_none() {
-            match self.reach.attempt_at(now, wanted) {
+            match self.reach.attempt_at(now, wanted || self.leases.has_opens()) {
                 Some(at) if now < at => also(at),
                 // A greeting gives back the leases on names and attributes.
                 Some(_) if now < self.greet_by && self.leases.is_forgetting() => {
@@ -432,7 +433,7 @@ impl Driver {
         if lane == Lane::Control
             && let Some(term) = self.leases.end()
         {
-            (self.awaited_until, self.settled) = (Some(now() + term), None);
+            (self.awaited_until, self.settled) = (Some(now() + term), Vec::new());
             self.greet_by = now() + FORGETTING;
         }
         self.step(Event::Down(lane));
@@ -440,10 +441,8 @@ impl Driver {
 
     fn step(&mut self, event: Event) {
         let actions = self.session.step(now(), clock::since_boot(), event);
-        if let Some(settled) = self.settled.take_if(|_| !self.session.is_reclaiming())
-            && let Some(open) = &self.control
-        {
-            open.send(ClientMessage::Return(settled));
+        if let Some(open) = self.control.as_ref().filter(|_| !self.session.is_reclaiming()) {
+            self.settled.drain(..).for_each(|said| open.send(ClientMessage::Return(said)));
         }
         for action in actions {
             self.execute(action);

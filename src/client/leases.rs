@@ -42,6 +42,9 @@ pub trait LeaseKeeper: Send + Sync {
     /// Whether what is remembered is worth keeping, as when it was used since this was asked last: then the connection is not
     /// idle.
     fn is_wanted(&self, node: NodeId) -> bool;
+
+    /// Whether files are open that the node does not know of: it is to hear of them as soon as it is back.
+    fn has_opens(&self, node: NodeId) -> bool;
 }
 
 /// The leases of a session.
@@ -117,9 +120,14 @@ impl Returns {
         let _ = self.0.send(ReturnLease { recall, files }); // the next greeting says it then
     }
 
+    /// Says that the node was told of the programs that had been started without a message.
+    pub fn reopened(&self) {
+        let _ = self.0.send(ReturnLease::REOPENED); // it is said anew after the next greeting
+    }
+
     /// Says that what was stored under leases of before has been written back.
     pub fn settled(&self) {
-        self.give_back(0, Vec::new());
+        let _ = self.0.send(ReturnLease::SETTLED); // likewise
     }
 }
 
@@ -242,6 +250,11 @@ impl NodeLeases {
     /// Whether what is held was used since this was asked last.
     pub(super) fn is_wanted(&self) -> bool {
         self.active().is_some_and(|keeper| keeper.0.is_wanted(self.node))
+    }
+
+    /// Whether files are open that the node does not know of; also without a session.
+    pub(super) fn has_opens(&self) -> bool {
+        self.keeper.as_ref().is_some_and(|keeper| keeper.0.has_opens(self.node))
     }
 
     fn active(&self) -> Option<&Keeper> {

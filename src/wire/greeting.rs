@@ -159,12 +159,15 @@ pub mod features {
     pub const DRAINS: u64 = 1 << 21;
     /// The server leaves the time of access alone also when a file is read that was opened with `AHEAD` and leased.
     pub const READS_AHEAD: u64 = 1 << 22;
+    /// The client says when the server knows what it writes and runs from before its greeting.
+    pub const REOPENS: u64 = 1 << 23;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
         | LENGTHS
         | HANDLES
         | SETTLES
+        | REOPENS
         | CHANGES
         | CONTENTS
         | PLACES

@@ -28,8 +28,17 @@ pub struct Recall {
 pub struct ReturnLease {
     /// The recall that is answered, or 0.
     pub recall: u64,
-    /// What is given back; 1 to [`MAX_LEASED`].
+    /// What is given back; 1 to [`MAX_LEASED`], but in [`Self::REOPENED`] and [`Self::SETTLED`].
     pub files: Vec<Leased>,
+}
+
+// === impl ReturnLease ===
+
+impl ReturnLease {
+    /// The server knows what is written and run from before the greeting.
+    pub const REOPENED: Self = Self { recall: u64::MAX, files: Vec::new() };
+    /// That, too, and what was stored under leases of before has been written back.
+    pub const SETTLED: Self = Self { recall: 0, files: Vec::new() };
 }
 
 impl From<Recall> for v1::Recall {
@@ -64,9 +73,9 @@ impl TryFrom<v1::ReturnLease> for ReturnLease {
     type Error = Malformed;
 
     fn try_from(lease: v1::ReturnLease) -> Result<Self, Malformed> {
-        // Of one's own motion nothing may be given back, too: nothing is left of before.
-        if lease.recall_id == 0 && lease.files.is_empty() {
-            return Ok(Self { recall: 0, files: Vec::new() });
+        let bare = Self { recall: lease.recall_id, files: Vec::new() };
+        if lease.files.is_empty() && [Self::REOPENED, Self::SETTLED].contains(&bare) {
+            return Ok(bare);
         }
         Ok(Self { recall: lease.recall_id, files: files("return_lease.files", lease.files)? })
     }

@@ -33,12 +33,16 @@ fn with_program() -> Cluster {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
     n1.run("cp /bin/sleep /bin/true /data");
-    eventually("it is started without a message", LONG, || {
-        let before = n1.sent("Open");
-        n1.run(&format!("for n in 1 2 3; do {PROGRAM} 0; done"));
-        n1.sent("Open") == before
-    });
+    run_until_unasked(n1);
     cluster
+}
+
+fn run_until_unasked(node: Node<'_>) {
+    eventually("it is started without a message", LONG, || {
+        let before = node.sent("Open");
+        node.run(&format!("for n in 1 2 3; do {PROGRAM} 0; done"));
+        node.sent("Open") == before
+    });
 }
 
 fn is_written(node: Node<'_>) -> bool {
@@ -96,5 +100,59 @@ fn what_a_mount_ran_that_was_killed_is_written() {
         assert!(!is_written(n2));
         n1.run("kill -KILL $(pgrep -x mount.mfs)");
         eventually("mfsd has cleared up", LONG, || is_written(n2));
+    });
+}
+
+/// What n3 is told for a command that reaches a new mfsd while the mount of n2 stands still.
+fn refused_before_n2_is_back(cluster: &Cluster, line: &str) -> String {
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    n2.run("kill -STOP $(pgrep -x mount.mfs)");
+    restart(n1);
+    n3.run(&format!("stat {PROGRAM}"));
+    let opens = || n3.sent("Open") + n3.sent("Create");
+    let before = opens();
+    std::thread::scope(|scope| {
+        let said = scope.spawn(|| n3.refused(line));
+        eventually("it has asked", LONG, || opens() > before);
+        n2.run("kill -CONT $(pgrep -x mount.mfs)");
+        said.join().expect("it is refused")
+    })
+}
+
+#[test]
+fn after_a_restart_who_writes_comes_before_who_would_run() {
+    let cluster = Setup::nodes(3).up();
+    cluster.node(1).run("cp /bin/sleep /data");
+    cluster.node(2).run_paused(WRITE, &[PROGRAM], || {
+        let said = refused_before_n2_is_back(&cluster, &format!("{PROGRAM} 0"));
+        assert!(said.contains("Text file busy"), "{said}");
+    });
+}
+
+/// Of this one not even the mfsd of before knew.
+#[test]
+fn after_a_restart_who_runs_comes_before_who_would_write() {
+    let cluster = Setup::nodes(3).up();
+    let n2 = cluster.node(2);
+    cluster.node(1).run("cp /bin/sleep /data");
+    run_until_unasked(n2);
+    n2.run_paused(RUN, &[PROGRAM], || {
+        let said = refused_before_n2_is_back(&cluster, &format!("true 1<>{PROGRAM}"));
+        assert!(said.contains("Text file busy"), "{said}");
+    });
+}
+
+/// A mount that has nothing to ask stops calling a home when its leases are over.
+#[test]
+fn who_runs_is_back_after_any_time() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("cp /bin/sleep /data");
+    run_until_unasked(n2);
+    n2.run_paused(RUN, &[PROGRAM], || {
+        n1.kill_daemon();
+        std::thread::sleep(Duration::from_secs(15));
+        n1.start();
+        assert!(!is_written(n1));
     });
 }

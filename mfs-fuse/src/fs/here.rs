@@ -12,7 +12,7 @@ use mfs::clock::since_boot;
 use mfs::types::op;
 use mfs::types::{Access, Attr, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags};
 use mfs::wire::features;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::backing::Backing;
 use super::cache::{NodeCache, Openings, fits_opening, may_end_medium};
@@ -299,11 +299,14 @@ impl Openings for HandleMap {
         false
     }
 
-    fn bring_home(&self, node: NodeId) {
-        let here = self.here(node, None);
-        if !here.is_empty() {
-            tokio::spawn(bring_all(here));
-        }
+    fn bring_home(&self, node: NodeId) -> Option<JoinHandle<()>> {
+        // Directories are told in line with requests that may be waiting for the programs.
+        let runs = |handle: &Arc<Handle>| handle.as_open().is_some_and(OpenFile::is_run_here);
+        let (programs, others) = self.here(node, None).into_iter().partition(runs);
+        let bring = |here: Vec<_>| (!here.is_empty()).then(|| tokio::spawn(bring_all(here)));
+        let programs = bring(programs);
+        bring(others);
+        programs
     }
 
     fn has_files(&self, node: NodeId) -> bool {

@@ -230,6 +230,12 @@ impl OpenFile {
         matches!(&self.opener, Opener::Here(here) if here.is_directory())
     }
 
+    /// Whether it is a program that was started without a message.
+    pub fn is_run_here(&self) -> bool {
+        let Opener::Here(here) = &self.opener else { return false };
+        here.proven.as_ref().is_some_and(Proven::runs)
+    }
+
     /// Whether its home knows of the open.
     pub fn is_at_home(&self) -> bool {
         match &self.opener {

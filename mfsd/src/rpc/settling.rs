@@ -6,6 +6,9 @@
 //! again. Changes wait, beyond the grace of the leases, only for the last writer of their own file: if they came first, what that
 //! writes back would be a conflict.
 //!
+//! Nor is it known which files run as programs and which are written, until the mounts have opened them again. Who would begin
+//! either waits for that alone, which a mount does whatever its kernel waits for.
+//!
 //! Lock order: `Settling::inner` is a leaf; what waited goes on without it.
 
 use std::collections::HashSet;
@@ -28,10 +31,13 @@ pub(super) struct Settling {
 struct Inner {
     /// Those who have not settled, unless it is not known who.
     awaited: HashSet<u64>,
+    /// Those of them whose opens are not all back; `None` when those are waited for no more.
+    reopening: Option<HashSet<u64>>,
     /// Whether they are all known.
     known: bool,
     until: Duration,
     waiting: Vec<Box<dyn FnOnce() + Send>>,
+    opening: Vec<Box<dyn FnOnce() + Send>>,
     following: Vec<Follower>,
 }
 
@@ -50,8 +56,9 @@ impl Settling {
     pub(super) fn after(grace: Option<&Grace>) -> Self {
         let awaited = grace.map(|grace| grace.awaited.clone()).unwrap_or_default();
         let until = grace.map_or(Duration::ZERO, |grace| grace.until + AFTERWARDS);
-        let (waiting, following) = Default::default();
-        let inner = Inner { known: !awaited.is_empty(), awaited, until, waiting, following };
+        let (waiting, opening, following) = Default::default();
+        let (known, reopening) = (!awaited.is_empty(), grace.map(|_| awaited.clone()));
+        let inner = Inner { awaited, reopening, known, until, waiting, opening, following };
         Self { over: AtomicBool::new(grace.is_none()), inner: Mutex::new(inner) }
     }
 
@@ -101,6 +108,31 @@ impl Settling {
         None
     }
 
+    /// The same for a job that is to come after all opens of before.
+    pub(super) fn after_opens<J: Send + 'static>(
+        &self,
+        job: J,
+        resume: impl FnOnce(J) + Send + 'static,
+    ) -> Option<J> {
+        let mut inner = self.inner.lock();
+        if inner.reopening.is_none() {
+            return Some(job);
+        }
+        inner.opening.push(Box::new(move || resume(job)));
+        None
+    }
+
+    /// A client has opened again what it had open, or will not say when.
+    pub(super) fn reopened(&self, client: u64) {
+        if self.is_over() {
+            return;
+        }
+        let mut inner = self.inner.lock();
+        if inner.reopening.as_mut().is_some_and(|rest| rest.remove(&client) && rest.is_empty()) {
+            Self::end_reopening(inner);
+        }
+    }
+
     /// Whether it is known what files hold.
     pub(super) fn is_over(&self) -> bool {
         self.over.load(Ordering::Acquire)
@@ -108,6 +140,7 @@ impl Settling {
 
     /// A client has written back what it kept, or kept nothing.
     pub(super) fn settled(&self, client: u64) {
+        self.reopened(client);
         if self.over.load(Ordering::Acquire) {
             return;
         }
@@ -127,9 +160,19 @@ impl Settling {
             return;
         }
         let inner = self.inner.lock();
-        if now >= inner.until {
+        // These first, and in a tick of their own: a truncation may keep its kernel from writing back what readers wait for.
+        if inner.reopening.is_some() && now + AFTERWARDS >= inner.until {
+            Self::end_reopening(inner);
+        } else if now >= inner.until {
             self.end(inner);
         }
+    }
+
+    fn end_reopening(mut inner: mfs::sync::MutexGuard<'_, Inner>) {
+        inner.reopening = None;
+        let due = std::mem::take(&mut inner.opening);
+        drop(inner);
+        due.into_iter().for_each(|go_on| go_on());
     }
 
     fn end(&self, mut inner: mfs::sync::MutexGuard<'_, Inner>) {
@@ -211,8 +254,29 @@ mod tests {
         assert!(settling.follow(7, 5, false, (), drop).is_none(), "7 settles all the same");
         settling.settled(7);
         assert!(gone.try_iter().eq([6]) && !waits(6, 7));
+        settling.tick(UNTIL);
         settling.tick(UNTIL + AFTERWARDS);
         assert!(gone.try_iter().eq([5, 1]) && !waits(1, 5));
+    }
+
+    #[test]
+    fn who_opens_waits_for_the_opens_of_before_and_not_for_what_was_stored() {
+        let (go_on, gone) = std::sync::mpsc::channel();
+        let waits = |settling: &Settling| {
+            let go_on = go_on.clone();
+            settling.after_opens((), move |()| go_on.send(()).unwrap()).is_none()
+        };
+        let known = Settling::after(Some(&Grace { awaited: [5, 6].into(), until: UNTIL }));
+        let unknown = Settling::after(Some(&Grace { awaited: [].into(), until: UNTIL }));
+        assert!(waits(&known) && waits(&unknown) && !waits(&Settling::after(None)));
+        known.settled(5);
+        known.reopened(7);
+        unknown.reopened(7);
+        assert_eq!(gone.try_iter().count(), 0);
+        known.reopened(6);
+        assert!(gone.try_iter().count() == 1 && !waits(&known) && !known.is_over());
+        unknown.tick(UNTIL);
+        assert!(gone.try_iter().count() == 1 && !waits(&unknown) && !unknown.is_over());
     }
 
     #[test]

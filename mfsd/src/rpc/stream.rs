@@ -8,8 +8,8 @@ use mfs::types::op::{Operation, ReadDir};
 use mfs::types::{OpenFlags, RequestId, Verifier};
 use mfs::wire::framing::Inbound;
 use mfs::wire::{
-    ClientMessage, MAX_IO, MAX_WHOLE, ProtocolCode, Purpose, Refusal, Request, ServerMessage,
-    Undecodable, features,
+    ClientMessage, MAX_IO, MAX_WHOLE, ProtocolCode, Purpose, Refusal, Request, ReturnLease,
+    ServerMessage, Undecodable, features,
 };
 use mfs_proto::v1;
 use mfs_proto::v1::request::Body;
@@ -95,6 +95,9 @@ impl<T: Tree> Conversation<T> {
         if control {
             let client = ledger::name_of(&attachment.session.owner);
             self.service.dispatch.coherence.greeted(client);
+            if in_use & features::REOPENS == 0 {
+                self.service.dispatch.settling.reopened(client);
+            }
             if in_use & features::SETTLES == 0 {
                 self.service.dispatch.settling.settled(client);
             }
@@ -185,7 +188,11 @@ impl<T: Tree> Conversation<T> {
                 self.service.dispatch.cancel(session, id);
                 Next::Go
             }
-            Ok(ClientMessage::Return(lease)) if lease.files.is_empty() => {
+            Ok(ClientMessage::Return(lease)) if lease == ReturnLease::REOPENED => {
+                self.service.dispatch.settling.reopened(ledger::name_of(&session.owner));
+                Next::Go
+            }
+            Ok(ClientMessage::Return(lease)) if lease == ReturnLease::SETTLED => {
                 self.service.dispatch.settling.settled(ledger::name_of(&session.owner));
                 self.service.dispatch.lapsed.end(&session.owner);
                 Next::Go

@@ -62,6 +62,10 @@ impl LeaseKeeper for Memory {
     fn is_wanted(&self, _: NodeId) -> bool {
         false
     }
+
+    fn has_opens(&self, _: NodeId) -> bool {
+        false
+    }
 }
 
 struct World {

@@ -44,6 +44,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use foldhash::{HashMap, HashSet};
+use futures_util::future::OptionFuture;
 use mfs::client::{LeaseKeeper, Returns, SessionLeases};
 use mfs::clock::{self, since_boot};
 use mfs::sync::{Mutex, RwLock};
@@ -51,6 +52,7 @@ use mfs::telemetry::metrics::{MOUNT_CACHE_BYTES, MOUNT_RECALLS_STALLED};
 use mfs::types::{InodeNo, Leases, NodeId};
 use mfs::wire::{Leased, MAX_LEASED, Recall, features};
 use mfs::{cgroup, procfs};
+use tokio::task::JoinHandle;
 
 pub(super) use self::absences::OldAbsences;
 pub use self::change::Changing;
@@ -110,8 +112,9 @@ pub trait Openings: Send + Sync + std::fmt::Debug {
     /// when all are known there.
     fn give_back(&self, node: NodeId, home: InodeNo, recall: u64, returns: &Returns) -> bool;
 
-    /// What a node granted is over: all are told to it, as soon as that can be done. Does not wait.
-    fn bring_home(&self, node: NodeId);
+    /// What a node granted is over: all are told to it, as soon as that can be done. Does not wait; the task, if there is one, ends when
+    /// it knows those that run as programs.
+    fn bring_home(&self, node: NodeId) -> Option<JoinHandle<()>>;
 
     /// Whether any file of a node is open so: it would be lost with the session, if it were removed then.
     fn has_files(&self, node: NodeId) -> bool;
@@ -144,10 +147,8 @@ impl Cache {
         let _ = self.finder.set(Arc::downgrade(fs)); // a mount has one
     }
 
-    fn bring_home(&self, node: NodeId) {
-        if let Some(opens) = self.opens.get() {
-            opens.bring_home(node);
-        }
+    fn bring_home(&self, node: NodeId) -> Option<JoinHandle<()>> {
+        self.opens.get()?.bring_home(node)
     }
 
     /// [`Pages::recall`], after what was written back while the home was out of reach has got there.
@@ -266,18 +267,25 @@ impl LeaseKeeper for Cache {
         if !session.is_resumed {
             self.pages.look(node);
         }
-        self.bring_home(node);
+        let brought = self.bring_home(node);
         self.growing.follow_all(node);
         let (written, pages) = (self.behind.lost(node), Arc::clone(&self.pages));
         let (later, expired) = (self.later.of_node(Some(node)), self.node(node).expire_all());
-        let returns = (session.features & features::SETTLES != 0).then(|| session.returns.clone());
+        let way_for = |feature| (session.features & feature != 0).then(|| session.returns.clone());
+        let (reopens, settles) = (way_for(features::REOPENS), way_for(features::SETTLES));
+        let reopened = tokio::spawn(async move {
+            OptionFuture::from(brought).await;
+            reopens.inspect(Returns::reopened);
+        });
         let fs = self.finder.get().cloned().unwrap_or_default();
-        let has_backlog = move || fs.upgrade().is_some_and(|fs| fs.backlog.has_of(node));
+        let has_backlog = move || {
+            !reopened.is_finished() || fs.upgrade().is_some_and(|fs| fs.backlog.has_of(node))
+        };
         tokio::spawn(async move {
             written.await;
             later.done().await;
             expired.await;
-            if let Some(returns) = returns {
+            if let Some(returns) = settles {
                 pages.settle_before(node, &returns, has_backlog);
             }
         });
@@ -357,8 +365,11 @@ impl LeaseKeeper for Cache {
     }
 
     fn is_wanted(&self, node: NodeId) -> bool {
-        let has_files = || self.opens.get().is_some_and(|opens| opens.has_files(node));
-        self.node(node).is_wanted(since_boot()) || has_files()
+        self.node(node).is_wanted(since_boot()) || self.has_opens(node)
+    }
+
+    fn has_opens(&self, node: NodeId) -> bool {
+        self.opens.get().is_some_and(|opens| opens.has_files(node))
     }
 }
 

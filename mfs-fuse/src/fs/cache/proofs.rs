@@ -30,7 +30,7 @@ pub(super) struct Proofs {
 
 impl Proven {
     /// Whether it was opened to be run.
-    fn runs(&self) -> bool {
+    pub fn runs(&self) -> bool {
         self.flags.contains(OpenFlags::EXECUTE)
     }
 }

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use mfs::types::Leases;
 use mfs::types::op::{GetAttr, Operation, Read};
+use mfs::types::{Leases, OpenFlags};
 
 use super::super::effects::{Keeping, Subject};
 use super::super::ledger;
@@ -22,6 +22,17 @@ impl<T: Tree> Job<T> {
         if self.dispatch.settling.is_over() {
             return self.announce_settled();
         }
+        if !begins_to_write_or_run(&self.operation) {
+            return self.announce_after_writer();
+        }
+        let later = |job: Self| {
+            let _ = job.announce_after_writer(); // it was not begun at once
+        };
+        let dispatch = Arc::clone(&self.dispatch);
+        dispatch.settling.after_opens(self, later).is_some_and(Self::announce_after_writer)
+    }
+
+    fn announce_after_writer(self) -> bool {
         let Some(writer) = self.last_writer() else { return self.announce_unsettled() };
         let (dispatch, client) = (Arc::clone(&self.dispatch), ledger::name_of(&self.session.owner));
         let later = |job: Self| {
@@ -105,5 +116,21 @@ impl<T: Tree> Job<T> {
         };
         let job = dispatch.settling.delay(client, fills, self, later);
         job.is_some_and(Self::announce_settled)
+    }
+}
+
+/// Whether an open that a mount of before has yet to bring may make it fail (ETXTBSY). What comes with a proof is such an open.
+fn begins_to_write_or_run(operation: &Operation) -> bool {
+    let uses = OpenFlags::TRUNCATE | OpenFlags::EXECUTE;
+    match operation {
+        Operation::Open(open) => {
+            open.proof.is_none() && (open.access.writes() || open.flags.intersects(uses))
+        }
+        Operation::Create(create) => {
+            !create.flags.contains(OpenFlags::EXCLUSIVE)
+                && (create.access.writes() || create.flags.intersects(uses))
+        }
+        Operation::SetAttributes(set) => set.set.size.is_some() && set.open.is_none(),
+        _ => false,
     }
 }

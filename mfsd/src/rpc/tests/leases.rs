@@ -388,7 +388,7 @@ async fn a_mount_that_has_not_settled_is_told_what_its_open_files_are_like() {
     let of_open = mount.ask(GetAttr { open: Some(id(1)), ..get(FILE) });
     assert_eq!(mount.reply().await.id, of_open.id);
     mount.settle().await;
-    mount.send(ClientMessage::Return(ReturnLease { recall: 0, files: Vec::new() }));
+    mount.send(ClientMessage::Return(ReturnLease::SETTLED));
     assert_eq!(mount.reply().await.id, look.id, "other looks have waited");
 }
 
