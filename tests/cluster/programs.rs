@@ -151,6 +151,7 @@ fn who_runs_is_back_after_any_time() {
     run_until_unasked(n2);
     n2.run_paused(RUN, &[PROGRAM], || {
         n1.kill_daemon();
+        #[expect(clippy::disallowed_methods, reason = "the time that passes is what is tested")]
         std::thread::sleep(Duration::from_secs(15));
         n1.start();
         assert!(!is_written(n1));
