@@ -186,6 +186,34 @@ def orders(directory, inputs):
                 yield f"{row}, {title}, client cold", timed(f"cd {directory}/{top} && {command} >/dev/null")
 
 
+def written(directory, inputs):
+    """Reading in directories that have got new names, and so have no listing."""
+    at = lambda line: timed(f"cd {directory} && {line}")
+    names = lambda suffix: f"$(seq -f f%06g{suffix} 0 999)"
+    at(f"mkdir flat tree turns && {inputs}/loops create flat 1000 4096 1 600")
+    yield "cat one of 1,000 files that were just written", at(f"cd flat && cat {names('')} >/dev/null") / 1000
+    cool(directory)
+    yield "cat * >all, client cold", at("cd flat && cat * >all") / 1000
+    cool(directory)
+    copy = "import os; [open(name + '.out', 'wb').write(open(name, 'rb').read()) for name in sorted(os.listdir()) if name != 'all']"
+    yield "copy each beside itself, client cold", at(f'cd flat && python3 -c "{copy}"') / 1000
+    cool(directory)
+    yield "cat *.out >all.out, which are half of them, client cold", at("cd flat && cat *.out >all.out") / 1000
+    yield "write a file and read it at once", at("cd turns && for n in $(seq 500); do echo $n >$n; echo >$n.log; read line <$n; done") / 500
+    at(f"tar xf {inputs}/tree-small.tar -C tree")
+    yield "cat a small source tree that was just unpacked, by names", at(f"cd tree && tar tf {inputs}/tree-small.tar | grep -v /$ | sort | xargs cat >/dev/null")
+    at("rm -r flat tree turns")
+
+
+def replaced(directory, _inputs):
+    """New files that are put into their places by their names."""
+    at = lambda line: timed(f"cd {directory} && {line}")
+    at("mkdir d && for n in $(seq 300); do seq $n >d/$n; done && sync d")
+    yield "sed -i, one of 300 files", at("cd d && sed -i 1ix *") / 300
+    yield "git add, one of them", at("cd d && git init -q && git add .") / 300
+    at("rm -rf d")
+
+
 def unread(directory, inputs):
     """Times of access are due. A reading ends that, so each row has a tree of its own."""
     for tree, command in enumerate(["grep -rc . .", "tar c .", "tar c --atime-preserve=system .", "tar c --atime-preserve=replace ."]):
@@ -596,7 +624,8 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
-    "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts}
+    "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
+    "replaced": replaced}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -12,6 +12,8 @@ cases! {
     REMOTE:
         who_reads_file_after_file_finds_the_next_ones_there,
         so_does_who_sorts_them,
+        so_does_who_has_written_them,
+        so_does_who_writes_beside_them,
         what_was_fetched_ahead_is_as_new_as_its_file,
         nothing_is_fetched_ahead_while_nothing_may_be_remembered,
         medium_files_come_with_their_opening_if_they_are_read_to_their_ends,
@@ -74,6 +76,25 @@ fn so_does_who_sorts_them(two: &Two<'_>) {
         let [fetched, used] = Quiet::mount(two).raised_by(&line, PREFETCHES);
         assert!(used > 200, "by {key}: {used} of {fetched} were used");
     }
+}
+
+/// Without a listing, in the order in which they were made; and each is read as it is by then.
+fn so_does_who_has_written_them(two: &Two<'_>) {
+    let quiet = Quiet::mount(two);
+    quiet.run("mkdir d && for n in $(seq 400); do echo $n >d/$n; done");
+    let line = "test $(cd d && cat $(seq 300) | sort -u | wc -l) = 300";
+    let [fetched, used] = quiet.raised_by(line, PREFETCHES);
+    assert!(used > 100 && fetched > used, "{used} of {fetched} were used");
+    at_home(two, "for n in $(seq 400); do echo new 1<>d/$n; done");
+    assert_eq!(quiet.run("cd d && cat $(seq 400) | sort -u"), "new");
+}
+
+/// The shell lists the directory, and then makes a name there.
+fn so_does_who_writes_beside_them(two: &Two<'_>) {
+    given_files(two);
+    let line = "cat * >all && test $(sort -u all | wc -l) = 400";
+    let [fetched, used] = Quiet::mount(two).raised_by(line, PREFETCHES);
+    assert!(used > 150, "{used} of {fetched} were used");
 }
 
 fn what_was_fetched_ahead_is_as_new_as_its_file(two: &Two<'_>) {

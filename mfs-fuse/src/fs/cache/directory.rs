@@ -131,6 +131,16 @@ impl Directory {
         known.lasting(tenures).map(|_| known.name.clone())
     }
 
+    /// Its names that lead to known files, in no order, if it is known to have no others.
+    pub(super) fn files(&self) -> Option<impl Iterator<Item = (&FileName, InodeNo)>> {
+        self.is_complete.then(|| {
+            self.names.iter().filter_map(|(name, known)| match known.name {
+                Name::File(_, ino) => Some((name, ino)),
+                Name::Absent | Name::Unknown => None,
+            })
+        })
+    }
+
     /// Whether a name is known with the attributes of its file.
     pub(super) fn describes(&self, name: &FileName, tenures: Tenures<'_>) -> bool {
         matches!(self.name(name, tenures), Some(Name::File(_, ino)) if tenures(ino).is_some())

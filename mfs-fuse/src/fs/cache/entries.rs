@@ -44,6 +44,30 @@ impl NodeCache {
         self.with(|inner| inner.memory.work_on(directory, |known, _| known.mend_listing()));
     }
 
+    /// In place of the listing of a directory that this mount has made, or has added to since it was listed. No program is to be given
+    /// them: they have no cookies, and lack the files of which nothing is remembered.
+    pub(super) fn unlisted(&self, now: Duration, directory: Reached<'_>) -> Option<Vec<DirEntry>> {
+        let Reached { home, file } = directory;
+        self.known(now, (home, Leases::DIRECTORY), |memory| {
+            let bare = |(name, ino): (&FileName, InodeNo)| {
+                let (name, kind) = (name.clone(), memory.kind(ino)?);
+                Some(DirEntry {
+                    name,
+                    kind,
+                    ino,
+                    cookie: 0,
+                    entry: None,
+                    unleased: false,
+                    target: None,
+                })
+            };
+            let entries = || {
+                memory.look_into(home, |known, _| Some(known.files()?.filter_map(bare).collect()))
+            };
+            memory.is_reached(home, file).then(entries)??
+        })
+    }
+
     /// What a user may be told of a name.
     pub(super) fn name(
         &self,

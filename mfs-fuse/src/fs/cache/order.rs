@@ -57,6 +57,8 @@ pub(in crate::fs) struct Entries {
     listed: Arc<Vec<DirEntry>>,
     /// Indices into those; `None` if they are taken as they are.
     sorted: Option<Arc<[usize]>>,
+    /// They are of no listing, but gathered from the names that are remembered.
+    pub(super) are_gathered: bool,
 }
 
 // === impl Guess ===
@@ -125,8 +127,10 @@ impl Guess {
         if self.sorted.len() >= DIRECTORIES {
             self.sorted.clear();
         }
-        if order == self.order && order != Order::Listed {
+        if order == self.order && entries.sorted.is_some() {
             self.sorted.insert(directory, entries.clone());
+        } else {
+            self.sorted.remove(&directory);
         }
     }
 
@@ -146,7 +150,13 @@ impl Entries {
             Order::Names => Some(sorted_by(&listed, |entry| &entry.name)),
             Order::Numbers => Some(sorted_by(&listed, |entry| entry.ino)),
         };
-        Self { listed, sorted }
+        Self { listed, sorted, are_gathered: false }
+    }
+
+    /// The same of entries that are in no order. For that of a listing stands the one by numbers, in which most files were made.
+    pub(super) fn gathered(entries: Vec<DirEntry>, order: Order) -> Self {
+        let order = if order == Order::Listed { Order::Numbers } else { order };
+        Self { are_gathered: true, ..Self::new(Arc::new(entries), order) }
     }
 
     /// Whether they are those of this very listing.

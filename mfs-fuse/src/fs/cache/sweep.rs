@@ -15,8 +15,9 @@ use mfs::types::{Attr, FileId, FileKind, InodeNo};
 
 use super::medium::Lead;
 use super::names::NamedAt;
-use super::node::NodeCache;
+use super::node::{NodeCache, Reached};
 use super::order::{Entries, Guess};
+use super::squashed::Permission;
 
 /// So many are missed before it is a sweep; a program that starts opens fewer.
 const BEGINS_AFTER: u32 = 64;
@@ -215,7 +216,8 @@ impl NodeCache {
         inner.sweep.earn(now, file)
     }
 
-    /// The entries of a directory in the order in which they are used. Those that were given before, unless it is entered `anew`.
+    /// The entries of a directory in the order in which they are used. Those that were given before, unless it is entered `anew` or
+    /// they were [gathered](Self::gathered); then the cursor of its files is lost.
     pub(in crate::fs) fn in_order(
         &self,
         directory: InodeNo,
@@ -223,8 +225,12 @@ impl NodeCache {
         anew: bool,
     ) -> Entries {
         let order = {
-            let guess = &self.inner.lock().sweep.guess;
+            let Sweep { guess, places, .. } = &mut self.inner.lock().sweep;
             match guess.sorted(directory) {
+                Some(sorted) if sorted.are_gathered => {
+                    places.remove(&(directory, FileKind::Regular));
+                    guess.order()
+                }
                 Some(sorted) if !anew || sorted.are_of(&listed) => return sorted.clone(),
                 Some(_) | None => guess.order(),
             }
@@ -232,6 +238,31 @@ impl NodeCache {
         let entries = Entries::new(listed, order);
         self.inner.lock().sweep.guess.keep(directory, order, &entries);
         entries
+    }
+
+    /// The same without a listing, which a new name ends: for who reads what he has written, or writes beside what he reads. They
+    /// are gathered once for a sweep, whereby the cursor of its files is lost. Only for a user who may list it.
+    pub(in crate::fs) fn gathered(
+        &self,
+        now: Duration,
+        uid: u32,
+        directory: Reached<'_>,
+    ) -> Option<Entries> {
+        if !self.permits(now, uid, directory.home, Permission::Read) {
+            return None;
+        }
+        let order = {
+            let guess = &self.inner.lock().sweep.guess;
+            match guess.sorted(directory.home) {
+                Some(sorted) => return Some(sorted.clone()),
+                None => guess.order(),
+            }
+        };
+        let entries = Entries::gathered(self.unlisted(now, directory)?, order);
+        let Sweep { guess, places, .. } = &mut self.inner.lock().sweep;
+        guess.keep(directory.home, order, &entries);
+        places.remove(&(directory.home, FileKind::Regular));
+        Some(entries)
     }
 
     /// Frees what a sweep needs no more after a pause; to be called at intervals.

@@ -135,9 +135,8 @@ impl Choice<'_> {
         (file, home): (FileId, InodeNo),
         first: Option<InodeNo>,
     ) -> Option<Entries> {
-        let anew = self.cursor(home).is_none();
-        let entries = self.entries(&file, home, anew)?;
-        if anew {
+        let entries = self.entries(&file, home, self.cursor(home).is_none())?;
+        if self.cursor(home).is_none() {
             let find = |first| entries.find(0, |entry| entry.ino == first);
             let next = first.and_then(find).map_or(0, |(at, _)| at);
             let cursor = Cursor { next, left: entries.len() };
@@ -227,7 +226,12 @@ impl Choice<'_> {
     }
 
     fn entries(&self, file: &FileId, home: InodeNo, anew: bool) -> Option<Entries> {
-        Some(self.cache.in_order(home, self.listing(file, home)?, anew))
+        match self.listing(file, home) {
+            Some(listed) => Some(self.cache.in_order(home, listed, anew)),
+            // Who lists directories has listed this one, or is about to.
+            None if self.used.kind == FileKind::Directory => None,
+            None => self.cache.gathered(self.now, self.reader.asker.uid, Reached { home, file }),
+        }
     }
 
     fn listing(&self, file: &FileId, home: InodeNo) -> Option<Arc<Vec<DirEntry>>> {

@@ -1,11 +1,12 @@
 //! The order of what is chosen, its leads and its patience. Files are their numbers; 1 is the root.
 
+use mfs::client::Answered;
 use mfs::types::op::{Entry, Listing};
 use mfs::types::{Caller, FileName, Leases};
 
 use super::*;
-use crate::fs::cache::Collecting;
 use crate::fs::cache::tests::{NOW, entry, node_with};
+use crate::fs::cache::{Changing, Collecting};
 
 /// Bytes of a file that comes whole only if that is asked for.
 const MEDIUM: u64 = 100_000;
@@ -66,6 +67,19 @@ impl Tree {
         self
     }
 
+    /// The mount makes these, whereby the directory has no listing any more.
+    fn make(&self, directory: u64, entries: impl IntoIterator<Item = Entry>) -> &Self {
+        let (file, home) = place(directory);
+        for entry in entries {
+            let name = FileName::parse(entry.attr.ino.get().to_string()).unwrap();
+            let at = Reached { home, file: &file };
+            let change = Changing::begin_name(Arc::clone(&self.cache), at, &name);
+            let leases = Leases::ATTRIBUTES | Leases::DIRECTORY;
+            change.end_made(NOW, home, &name, &Answered { leases, ..Answered::without(Ok(entry)) });
+        }
+        self
+    }
+
     /// So many of a kind were fetched elsewhere, and are unused.
     fn lead(&self, kind: FileKind, count: usize) {
         let fetched: Vec<_> =
@@ -89,6 +103,22 @@ fn files_are_taken_once_round_from_the_one_that_is_used() {
     tree.list(1, [file(2), file(3), large_file(4), file(5), file(6), file(7)]);
     let batches = [2, 9, 9].map(|most| tree.choose(1, &large_file(4), most));
     assert_eq!(batches, [vec![5, 6], vec![7, 2, 3], vec![]]);
+}
+
+#[test]
+fn without_a_listing_they_are_taken_by_their_numbers_until_there_is_one() {
+    let tree = Tree::new();
+    tree.list(1, [file(6), large_file(3), file(2)]).make(1, [file(5), file(4)]);
+    assert_eq!([1, 1].map(|most| tree.choose(1, &large_file(3), most)), [[4], [5]]);
+    tree.list(1, [file(5), file(4), large_file(3), file(2), file(6)]);
+    assert_eq!(tree.choose(1, &large_file(3), 9), [2, 6, 5, 4]);
+}
+
+#[test]
+fn nothing_is_taken_of_a_directory_that_may_have_other_names() {
+    let tree = Tree::new();
+    tree.make(1, [large_file(2), file(3)]);
+    assert!(tree.choose(1, &large_file(2), 9).is_empty());
 }
 
 #[test]
