@@ -296,3 +296,19 @@ fn what_was_made_unheard_is_not_filled_again_over_what_others_wrote() {
     assert_eq!(n2.run("cd /data/d && grep -H . f*"), "f:ours\nf.mfs-conflict-n1-1:mine");
     assert!(synced.stderr.contains("Input/output error"), "{synced:?}");
 }
+
+/// As sed(1), git(1) and Python put files into their places; stdio looks at a new file first, which has it made.
+#[test]
+fn who_comes_back_to_a_new_file_by_its_name_finds_it_whole_without_a_lookup() {
+    let cluster = cluster(2);
+    let program = "pause()
+for n in range(200):
+    f = os.open('new', os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+    if n % 2: os.fstat(f)
+    os.write(f, text(n)); os.close(f); os.rename('new', str(n))
+    assert os.stat(str(n)).st_size == len(text(n))";
+    run(&cluster, "d", program, || {});
+    let (n1, figures) = (cluster.node(1), cluster.node(1).mount_figures());
+    let recalls = figures["mfs_client_recalls_received_total"].as_u64().expect("a count");
+    assert!(n1.sent("Lookup") < 50 && recalls < 50, "{figures}");
+}

@@ -32,7 +32,7 @@ impl MountedFs {
         if let Some((node, found)) = self.look_at_point(request, parent, &name).await {
             return Ok(self.give_found(request.asker, (parent, &name), node, found?));
         }
-        let origin = request.origin();
+        let (origin, was_later) = (request.origin(), self.cache.later.is_any());
         let place = match self.subject(parent)? {
             Subject::Top => {
                 let attr = self.lookup_top(request.asker, &name)?;
@@ -48,6 +48,14 @@ impl MountedFs {
             }
         };
         self.lease_name(request, &place, &name);
+        // What has gone home meanwhile was answered with the attributes.
+        if (self.writes_named(request.asker, &place, &name).await? || was_later)
+            && matches!(place.backing, Backing::Remote(_))
+            && !self.has_missed(request.asker)
+            && let Some(known) = self.known_entry(request.asker, parent, &name)
+        {
+            return known;
+        }
         if self.waits_for_listing(request.asker, &place).await
             && let Some(known) = self.known_entry(request.asker, parent, &name)
         {
@@ -67,6 +75,21 @@ impl MountedFs {
         }
         let entry = self.ask_where(request, place, (parent, &name)).await?;
         Ok(self.give_found(request.asker, (parent, &name), node, entry))
+    }
+
+    /// Takes home what is kept back of the file of a name, for which its home would recall the lease to answer a lookup. Whether
+    /// it was leased so.
+    async fn writes_named(
+        self: &Arc<Self>,
+        asker: Asker,
+        place: &Place,
+        name: &FileName,
+    ) -> Result<bool, Errno> {
+        let file = self.cache.node(place.node).file_of(place.home, name);
+        match file.map(|(_, home)| (place.node, home)).filter(|key| self.cache.behind.has(*key)) {
+            Some(key) => self.write_kept_to_look(asker, key).await.map(|_| true),
+            None => Ok(false),
+        }
     }
 
     /// Asks the home of a directory where a name leads to.
