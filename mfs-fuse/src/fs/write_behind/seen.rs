@@ -22,7 +22,7 @@ const MOST_PIECES: usize = 8_192;
 /// Most bytes of all files.
 const MOST_OF_ALL: usize = 32 << 20;
 
-/// Larger writes are copied away, not read again. Nor is a piece larger, so that cutting it costs little.
+/// Larger writes are copied away, not read again, unless they replace what is known. Nor is a piece larger, so that cutting it costs little.
 const LARGE: usize = 32 << 10;
 
 /// Most bytes that are fetched for one reading.
@@ -137,6 +137,12 @@ impl Seen {
             && stop <= from + piece.len() as u64
         {
             return piece[(offset - from) as usize..][..data.len()].copy_from_slice(data);
+        }
+        // Who changes a file in place, block by block, would lose what was fetched for him with each.
+        let is_known = || self.known_before(stop) >= data.len() as u64;
+        if (LARGE + 1..=MOST_ASKED as usize).contains(&data.len()) && is_known() {
+            let pieces = data.chunks(LARGE).zip((offset..stop).step_by(LARGE));
+            return pieces.for_each(|(piece, at)| self.write(at, piece));
         }
         self.cut(offset, stop);
         if data.len() <= LARGE {
@@ -359,6 +365,24 @@ mod tests {
         assert!(fetched((0..10_000).rev()).0 < 120);
         assert!(fetched((0..5_000).flat_map(|page| [page, 100_000 + page])).0 < 150);
         assert_eq!(fetched((1..=10_000).map(|page| page * 7)), (10_000, 10_000 * PAGE));
+    }
+
+    #[test]
+    fn so_has_who_changes_each_block_that_he_has_read() {
+        for block in [LARGE + 1, 2 * LARGE, MOST_ASKED as usize] {
+            let (mut seen, mut times) = (Seen::new(1 << 30, Arc::default()), 0);
+            let new: Vec<u8> = (0..251).cycle().take(block).collect();
+            for offset in (0..20 << 20).step_by(block) {
+                if seen.read(offset, block).is_none() {
+                    let Wanted { offset, size, age } = seen.plan(offset, block as u32).unwrap();
+                    seen.add_read(age, offset, &vec![0; size as usize]);
+                    times += 1;
+                }
+                seen.write(offset, &new);
+                assert!(seen.read(offset, block).is_some_and(|read| read == new));
+            }
+            assert!(times < 60, "{times} times for blocks of {block}");
+        }
     }
 
     #[test]
