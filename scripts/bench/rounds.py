@@ -367,6 +367,26 @@ def database(directory, _inputs):
     yield "a transaction of one row", asked(["INSERT INTO t VALUES(1)"] * 100, "small.db")
 
 
+def in_place(directory, _inputs):
+    """Files that are open for writing, and larger than what sqlite keeps of them. A connection or an open for each row."""
+    def asked(statements):
+        with contextlib.closing(sqlite3.connect(f"{directory}/db", isolation_level=None)) as base:
+            return growth.each(lambda statement: base.execute(statement).fetchall(), statements)
+
+    rows, block = 400_000, 64 << 10
+    if not os.listdir(directory):
+        asked([f"CREATE TABLE t AS WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) SELECT random() AS a, randomblob(100) AS b FROM n", "CREATE INDEX i ON t(a)"])
+        Path(f"{directory}/blocks").write_bytes(random.randbytes(1000 * block))
+    some = lambda count: f"rowid IN ({', '.join(map(str, random.sample(range(rows), count)))})"
+    yield "sqlite, 50 MB: one of 300 queries for a row", asked([f"SELECT b FROM t WHERE {some(1)}" for _ in range(300)])
+    yield "one of 1,500 for ten rows", asked([f"SELECT b FROM t WHERE {some(10)}" for _ in range(1500)])
+    yield "a twentieth of the rows, by an index", asked([f"SELECT sum(length(b)) FROM t INDEXED BY i WHERE a > {2 ** 63 * 9 // 10}"])
+    yield "one of 60 changes of 50 rows", asked([f"UPDATE t SET a = random() WHERE {some(50)}" for _ in range(60)])
+    with open(f"{directory}/blocks", "r+b", 0) as file:
+        rewrite = lambda offset: os.pwrite(file.fileno(), os.pread(file.fileno(), block, offset), offset)
+        yield "read a block of 64 KiB and write it back, in sequence", growth.each(rewrite, range(0, 1000 * block, block))
+
+
 def repeats(directory, _inputs):
     """One file is used again and again. Each row has its own."""
     def ask(name, statement):
@@ -625,7 +645,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced}
+    "replaced": replaced, "in-place": in_place}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

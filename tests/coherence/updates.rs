@@ -9,6 +9,8 @@ cases! {
     REMOTE:
         what_is_read_in_sequence_is_fetched_ahead,
         so_is_what_is_read_backwards,
+        and_what_is_read_all_over,
+        and_what_is_changed_block_by_block,
         a_file_without_a_name_is_fetched_ahead,
         a_reading_sends_nothing_home_that_is_kept_back,
         what_was_fetched_ahead_goes_when_another_writes,
@@ -60,6 +62,26 @@ for record in reversed(range(1000)):
 }
 
 /// Its attributes, and so its length, went with the name.
+/// Every other page, so that none is beside a known one; and over writes that are kept back.
+fn and_what_is_read_all_over(two: &Two<'_>) {
+    let program = "
+pages = random.Random(2).sample(range(0, 1000, 2), 500)
+for step, page in enumerate(pages):
+    if step % 10 == 0: write(pages[(step + 5) % 500] * 4096 + 7, b'new')
+    check(page * 4096, 4096)";
+    let sent = sent_by(two, program);
+    assert!(sent["Read"] < 250, "{sent:?}");
+}
+
+fn and_what_is_changed_block_by_block(two: &Two<'_>) {
+    let program = "
+for at in range(0, 4_000_000, 40_000): check(at, 40_000); write(at, random.randbytes(40_000))
+os.close(f)
+assert open('f', 'rb').read() == model";
+    let sent = sent_by(two, program);
+    assert!(sent["Read"] < 60, "{sent:?}");
+}
+
 fn a_file_without_a_name_is_fetched_ahead(two: &Two<'_>) {
     let program = "os.unlink('f')\nfor at in range(0, 300 * 512, 512): check(at, 512)";
     let sent = sent_by(two, program);

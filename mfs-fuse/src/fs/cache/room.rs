@@ -1,5 +1,9 @@
 //! How much memory the contents of files may take here, and their names and attributes.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::node::NodeCache;
+
 /// What they may take in any case.
 pub(super) const LEAST: usize = 64 << 20;
 
@@ -27,6 +31,15 @@ pub(super) fn for_attributes(room: usize) -> usize {
 /// memory: there it may be as large as all the room.
 pub(super) const fn largest_whole(share: usize, pages: bool) -> u64 {
     if pages { (share as u64).saturating_mul(2) } else { share as u64 / 2 }
+}
+
+// === impl NodeCache ===
+
+impl NodeCache {
+    /// [`largest_whole`] in the mount, as memory is now.
+    pub(in crate::fs) fn largest_whole(&self) -> u64 {
+        largest_whole(self.room.load(Relaxed), false)
+    }
 }
 
 #[cfg(test)]

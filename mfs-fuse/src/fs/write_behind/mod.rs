@@ -18,6 +18,7 @@ mod keeping;
 mod locks;
 mod parts;
 mod reading;
+mod reserve;
 mod seeking;
 mod seen;
 mod sending;
@@ -43,6 +44,7 @@ pub use self::closing::Used;
 use self::given_up::GivenUp;
 use self::locks::Locks;
 use self::parts::Parts;
+use self::reserve::Reserve;
 use self::seen::Seen;
 pub(super) use self::set::{foreseen, may_wait};
 pub(super) use self::window::Window;
@@ -70,6 +72,8 @@ pub struct WriteBehind {
     bytes: AtomicUsize,
     /// How many are known beside those.
     seen_bytes: Arc<AtomicUsize>,
+    /// Files that are read all over are not counted there, but here.
+    reserve: Reserve,
     given_up: GivenUp,
     /// Who writes them.
     fs: OnceLock<Weak<MountedFs>>,
@@ -302,6 +306,11 @@ impl WriteBehind {
         let files = self.files.lock();
         let file = files.get(&key).filter(|file| file.leased);
         file.and_then(|file| file.attr.as_ref()).is_some_and(|attr| attr.xattrs.lacks(name))
+    }
+
+    /// Whether much was forgotten of what was read, since it said so last.
+    pub fn has_ebbed(&self) -> bool {
+        self.reserve.has_ebbed()
     }
 
     /// Whether a file is leased so, or anything of it is yet to go home.

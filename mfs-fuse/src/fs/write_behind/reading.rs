@@ -14,7 +14,7 @@ use mfs::types::{Errno, LockOwner};
 use mfs::wire::features;
 
 use super::File;
-use super::seen::{MOST_ASKED, Wanted};
+use super::seen::{MOST_ASKED, Reserving, Wanted};
 use crate::fs::MountedFs;
 use crate::fs::handle_map::OpenFile;
 use crate::fs::process::Asker;
@@ -55,7 +55,9 @@ impl MountedFs {
         (offset, size): (u64, u32),
     ) -> Result<Option<Bytes>, Errno> {
         self.lease_to_read(open, asker, size).await?;
-        let plan = || self.while_alone(open, |file| file.plan(offset, size));
+        let most = self.cache.node(open.node).largest_whole();
+        let reserve = |bytes| self.cache.behind.reserve.take(bytes, most);
+        let plan = || self.while_alone(open, |file| file.plan((offset, size), &reserve));
         let mut wanted = plan();
         if wanted.is_none() && self.while_alone(open, |_| Some(())).is_some() {
             self.settle_backlog(asker, open).await?;
@@ -147,8 +149,8 @@ impl MountedFs {
 
 impl File {
     /// What to fetch for a reading, if each byte that was written is at home or seen here: then what is kept back may stay so.
-    fn plan(&mut self, offset: u64, size: u32) -> Option<Wanted> {
-        let wanted = self.seen.as_mut()?.plan(offset, size)?;
+    fn plan(&mut self, (offset, size): (u64, u32), reserve: Reserving<'_>) -> Option<Wanted> {
+        let wanted = self.seen.as_mut()?.plan(offset, size, reserve)?;
         let is_seen = self.batch.as_ref().is_none_or(|batch| batch.seen_at == Some(wanted.age));
         (is_seen && self.turn.try_lock().is_ok()).then_some(wanted)
     }

@@ -1,6 +1,6 @@
 //! `Seen`: what is in a file that nobody else has open, as far as it was written or read here. Who reads on what he has
-//! just written, as databases, linkers and archivers do, is answered from this; and so is who reads on in sequence, as more is
-//! fetched than he asks for.
+//! just written, as databases, linkers and archivers do, is answered from this; and so is who reads on in sequence, or all over a
+//! file that there is room for (`reserve`), as more is fetched than he asks for.
 //!
 //! Not here: files that are only read (`fs::cache`), and what the kernel keeps (`fs::pages`).
 
@@ -10,13 +10,15 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 
+use super::reserve::Reserved;
+
 /// Most bytes of one file.
 const MOST: usize = 256 << 10;
 
 /// The same once it was read at home: that shows them to be of use.
 const MOST_IF_READ: usize = 8 << 20;
 
-/// Most pieces of one file: tiny ones take more than their bytes.
+/// Most pieces of one file, unless they are larger than a page: tiny ones take more than their bytes.
 const MOST_PIECES: usize = 8_192;
 
 /// Most bytes of all files.
@@ -34,6 +36,12 @@ pub(super) const MOST_ASKED: u32 = MOST_FETCHED as u32 / 4;
 /// The least that is: a message takes no less time for fewer bytes.
 const PAGE: u64 = 4 << 10;
 
+/// So many bytes are fetched around a reading if so many places among them are known: over a gigabit that takes about as long as those did.
+const AROUND: (u64, usize) = (256 << 10, 4);
+
+/// Gives a file room of its own for so many bytes, if there is that.
+pub(super) type Reserving<'a> = &'a (dyn Fn(u64) -> Option<Reserved> + Sync);
+
 /// What is known of one file.
 #[derive(Debug)]
 pub(super) struct Seen {
@@ -46,6 +54,8 @@ pub(super) struct Seen {
     bytes: usize,
     /// How many there may be.
     room: usize,
+    /// In place of that, and of its part of `of_all`.
+    reserved: Option<Reserved>,
     /// Changes whenever something is forgotten: what was read before that may be older than what was written since.
     age: u64,
     of_all: Arc<AtomicUsize>,
@@ -70,6 +80,7 @@ impl Seen {
             pieces: BTreeMap::new(),
             bytes: 0,
             room: MOST,
+            reserved: None,
             age: next_age(),
             of_all,
         }
@@ -82,14 +93,21 @@ impl Seen {
 
     /// What to fetch for a reading that is not known: the more, the more is known right before or after it, so that several readers in
     /// sequence need no state each (as mm/readahead.c). `None`: it is not to be remembered.
-    pub(super) fn plan(&mut self, offset: u64, size: u32) -> Option<Wanted> {
+    pub(super) fn plan(
+        &mut self,
+        offset: u64,
+        size: u32,
+        reserve: Reserving<'_>,
+    ) -> Option<Wanted> {
         if size > MOST_ASKED || offset >= self.end {
             return None;
         }
         let start = offset - offset % PAGE;
         let asked = offset.checked_add(size.into())?.checked_next_multiple_of(PAGE)? - start;
         let bet = if start == 0 { LARGE as u64 } else { 2 * self.known_before(start) };
-        let (start, bet) = if bet > 0 { (start, bet) } else { self.backwards(start, asked) };
+        let in_sequence = if bet > 0 { (start, bet) } else { self.backwards(start, asked) };
+        let around = (in_sequence.1 < AROUND.0).then(|| self.around(start, asked, reserve));
+        let (start, bet) = around.flatten().unwrap_or(in_sequence);
         let length = bet.clamp(asked, MOST_FETCHED).min(self.end - start);
         self.room = MOST_IF_READ;
         if !self.has_room(length as usize) {
@@ -100,6 +118,23 @@ impl Seen {
             size: length as u32,
             age: self.age,
         })
+    }
+
+    /// Where to begin, and how many bytes to fetch, for who wants these whole pages and seems to read all over the file.
+    fn around(&mut self, start: u64, length: u64, reserve: Reserving<'_>) -> Option<(u64, u64)> {
+        let from = start - start % AROUND.0;
+        let stop = from.checked_add(AROUND.0)?.max(start + length);
+        let mut last = None;
+        let is_apart =
+            |(at, piece): &(&u64, &Vec<u8>)| last.replace(*at + piece.len() as u64) != Some(**at);
+        self.pieces.range(from..stop).filter(is_apart).nth(AROUND.1 - 1)?;
+        if self.reserved.is_none() {
+            // It may grow.
+            let reserved = reserve(self.end.saturating_add(MOST_IF_READ as u64))?;
+            self.of_all.fetch_sub(self.bytes, Ordering::Relaxed);
+            (self.reserved, self.of_all) = (Some(reserved), Arc::new(self.bytes.into()));
+        }
+        Some((from, stop - from))
     }
 
     /// How many bytes are known without a gap up to an offset, as far as that matters.
@@ -219,6 +254,10 @@ impl Seen {
     }
 
     fn has_room(&self, more: usize) -> bool {
+        if let Some(reserved) = &self.reserved {
+            let most_pieces = MOST_PIECES.max(self.bytes / PAGE as usize);
+            return self.bytes + more <= reserved.bytes && self.pieces.len() < most_pieces;
+        }
         // A few large ones leave room for many small ones.
         let of_all = if self.bytes + more > MOST { MOST_OF_ALL / 4 * 3 } else { MOST_OF_ALL };
         let all = self.of_all.load(Ordering::Relaxed) + more;
@@ -256,6 +295,7 @@ impl Seen {
     /// Forgets all but where the file ends.
     fn forget(&mut self) {
         self.pieces.clear();
+        self.reserved.iter().for_each(|reserved| reserved.has_freed(self.bytes));
         self.whole_from = self.end;
         self.count(0);
         self.age = next_age();
@@ -270,7 +310,7 @@ impl Seen {
 
 impl Drop for Seen {
     fn drop(&mut self) {
-        self.count(0);
+        self.forget();
     }
 }
 
@@ -283,6 +323,7 @@ fn next_age() -> u64 {
 mod tests {
     use proptest::prelude::*;
 
+    use super::super::reserve::Reserve;
     use super::*;
 
     #[test]
@@ -350,7 +391,8 @@ mod tests {
         let (mut seen, mut times, mut all) = (Seen::new(1 << 30, Arc::default()), 0, 0);
         for offset in pages.map(|page| page * PAGE) {
             if seen.read(offset, PAGE as usize).is_none() {
-                let Wanted { offset, size, age } = seen.plan(offset, PAGE as u32).unwrap();
+                let Wanted { offset, size, age } =
+                    seen.plan(offset, PAGE as u32, &|_| None).unwrap();
                 seen.add_read(age, offset, &vec![0; size as usize]);
                 (times, all) = (times + 1, all + u64::from(size));
             }
@@ -374,7 +416,8 @@ mod tests {
             let new: Vec<u8> = (0..251).cycle().take(block).collect();
             for offset in (0..20 << 20).step_by(block) {
                 if seen.read(offset, block).is_none() {
-                    let Wanted { offset, size, age } = seen.plan(offset, block as u32).unwrap();
+                    let Wanted { offset, size, age } =
+                        seen.plan(offset, block as u32, &|_| None).unwrap();
                     seen.add_read(age, offset, &vec![0; size as usize]);
                     times += 1;
                 }
@@ -385,9 +428,38 @@ mod tests {
         }
     }
 
+    /// How often a file of 400 MiB is fetched for 50,000 pages in no order, where so many bytes may be reserved.
+    fn fetched_at_random(most: u64, all: &Arc<AtomicUsize>) -> (u64, Reserve) {
+        const PAGES: u64 = 102_400;
+        let (mut seen, reserve) = (Seen::new(PAGES * PAGE, Arc::clone(all)), Reserve::default());
+        let mut times = 0;
+        for offset in (0..50_000_u64).map(|step| step.pow(3) % 1_000_003 % PAGES * PAGE) {
+            if seen.read(offset, PAGE as usize).is_none() {
+                let wanted = seen.plan(offset, PAGE as u32, &|bytes| reserve.take(bytes, most));
+                let Wanted { offset, size, age } = wanted.unwrap();
+                seen.add_read(age, offset, &vec![0; size as usize]);
+                times += 1;
+            }
+            assert!(seen.read(offset, PAGE as usize).is_some());
+            assert!(all.load(Ordering::Relaxed) <= MOST_IF_READ, "other files have their room");
+        }
+        (times, reserve)
+    }
+
+    #[test]
+    fn who_reads_all_over_a_file_gets_it_whole_if_there_is_room_for_that() {
+        let all = Arc::default();
+        let (times, reserve) = fetched_at_random(1 << 30, &all);
+        assert!(times < 12_000, "{times}");
+        assert_eq!([reserve.has_ebbed(), reserve.has_ebbed()], [true, false]);
+        let (times, reserve) = fetched_at_random(400 << 20, &all);
+        assert!(times > 45_000 && !reserve.has_ebbed(), "{times}");
+        assert_eq!(all.load(Ordering::Relaxed), 0);
+    }
+
     #[test]
     fn nothing_is_fetched_that_other_files_leave_no_room_for() {
-        assert!(Seen::new(10, Arc::new(MOST_OF_ALL.into())).plan(0, 1).is_none());
+        assert!(Seen::new(10, Arc::new(MOST_OF_ALL.into())).plan(0, 1, &|_| None).is_none());
     }
 
     proptest! {
