@@ -211,7 +211,8 @@ def replaced(directory, _inputs):
     at("mkdir d && for n in $(seq 300); do seq $n >d/$n; done && sync d")
     yield "sed -i, one of 300 files", at("cd d && sed -i 1ix *") / 300
     yield "git add, one of them", at("cd d && git init -q && git add .") / 300
-    at("rm -rf d")
+    yield "cp -r of all that", at("cp -r d e")
+    at("rm -rf d e")
 
 
 def unread(directory, inputs):

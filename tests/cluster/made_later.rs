@@ -312,3 +312,16 @@ for n in range(200):
     let recalls = figures["mfs_client_recalls_received_total"].as_u64().expect("a count");
     assert!(n1.sent("Lookup") < 50 && recalls < 50, "{figures}");
 }
+
+/// Each would be waited for all the same, and take eight requests of the kernel in place of six.
+#[test]
+fn the_files_of_who_looks_at_each_at_once_are_not_made_later() {
+    let cluster = cluster(2);
+    let program = "pause()
+for n in range(300):
+    f = os.open(str(n), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+    os.fstat(f); os.write(f, text(n)); os.close(f)";
+    run(&cluster, "d", program, || {});
+    let figures = cluster.node(1).mount_figures();
+    assert!(figures["mfs_mount_requests_total"].as_u64() < Some(7 * 300), "{figures}");
+}

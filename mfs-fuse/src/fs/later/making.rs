@@ -61,6 +61,8 @@ impl Making {
     pub(super) async fn run(self, deferred: Deferred) {
         let _ = timeout(LATEST, self.under_way.due(self.unmade.closed.notified())).await; // either way
         let contents = self.unmade.take(since_boot());
+        let is_empty = contents.data.is_empty() && !contents.closes;
+        self.under_way.later.habit.lock().note(self.unmade.maker.tid, is_empty);
         let mut made = self.make(&self.create.name, &contents).await;
         let is_copy = made.answer.result == Err(Errno::Exist);
         if is_copy {

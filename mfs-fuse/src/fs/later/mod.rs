@@ -11,9 +11,10 @@
 //! What could not be done is told by the next fsync(2) of its directory, and logged. Programs then wait for that home for a
 //! while, and so hear of the next refusal themselves.
 //!
-//! Lock order: `Later::changes` is a leaf.
+//! Lock order: `Later::changes` and `Later::habit` are leaves.
 
 mod batch;
+mod habit;
 mod making;
 mod removal;
 mod unmade;
@@ -30,6 +31,7 @@ use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, NodeId};
 use tokio::sync::{Notify, watch};
 
 use self::batch::Batch;
+use self::habit::Habit;
 pub(super) use self::unmade::UnmadeFiles;
 use super::MountedFs;
 use super::cache::{Cache, Changing};
@@ -48,6 +50,7 @@ pub struct Later {
     /// How many those are.
     count: AtomicUsize,
     batch: Batch,
+    habit: Mutex<Habit>,
 }
 
 /// One change of a name.

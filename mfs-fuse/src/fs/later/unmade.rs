@@ -163,6 +163,7 @@ impl MountedFs {
         if !is_plain || !cache.makes_later(now, asker.uid, at) || asker.job().is_some() {
             return None;
         }
+        self.cache.later.habit.lock().defers(asker.tid).then_some(())?;
         let Ok(Backing::Remote(remote)) = self.nodes.backing_of(node, &directory) else {
             return None;
         };

@@ -1,0 +1,62 @@
+//! `Habit`: whether a thread needs each new file at its home before it has written anything, as cp(1), stdio and sqlite do by their
+//! fstat(2). To make his files later spares no message, and costs requests of the kernel, which may believe nothing of them.
+
+/// After so many in a row it is his habit.
+const IN_VAIN: u32 = 4;
+
+/// Then one in so many is made later all the same: he may have changed it.
+const TRIED: u32 = 64;
+
+/// That of the thread whose file was made last.
+#[derive(Debug, Default)]
+pub(super) struct Habit {
+    thread: u32,
+    /// How many were made later in vain, in a row.
+    in_vain: u32,
+    /// How many were not since.
+    passed: u32,
+}
+
+// === impl Habit ===
+
+impl Habit {
+    /// Whether the file that a thread asks for now is to be made later.
+    pub(super) const fn defers(&mut self, thread: u32) -> bool {
+        if thread != self.thread || self.in_vain < IN_VAIN {
+            return true;
+        }
+        self.passed = (self.passed + 1) % TRIED;
+        self.passed == 0
+    }
+
+    /// Such a file goes home; `is_empty`: with nothing of what was done to it.
+    pub(super) fn note(&mut self, thread: u32, is_empty: bool) {
+        let before = if thread == self.thread { self.in_vain } else { 0 };
+        let in_vain = if is_empty { IN_VAIN.min(before + 1) } else { 0 };
+        *self = Self { thread, in_vain, passed: 0 };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of 1,000 files of a thread are made later.
+    fn deferred(habit: &mut Habit, thread: u32, is_empty: bool) -> usize {
+        let files = (0..1_000).filter(|_| {
+            habit.defers(thread) && {
+                habit.note(thread, is_empty);
+                true
+            }
+        });
+        files.count()
+    }
+
+    #[test]
+    fn few_are_made_later_in_vain_and_all_again_when_that_is_of_use() {
+        let mut habit = Habit::default();
+        assert_eq!(deferred(&mut habit, 1, true), 19);
+        assert!(habit.defers(2), "another thread has its own");
+        assert!(deferred(&mut habit, 1, false) > 1_000 - TRIED as usize);
+    }
+}
