@@ -103,8 +103,6 @@ async fn look_at_leases(fs: Arc<MountedFs>, guardian: Option<Arc<Guardian>>, mut
                 fs.shrink();
                 give_back_memory();
             });
-        } else if fs.cache.behind.has_ebbed() {
-            tokio::task::spawn_blocking(give_back_memory);
         }
         looks.next().await;
     }

@@ -61,7 +61,6 @@ for record in reversed(range(1000)):
     assert!(sent["Read"] < 200, "{sent:?}");
 }
 
-/// Its attributes, and so its length, went with the name.
 /// Every other page, so that none is beside a known one; and over writes that are kept back.
 fn and_what_is_read_all_over(two: &Two<'_>) {
     let program = "
@@ -82,6 +81,7 @@ assert open('f', 'rb').read() == model";
     assert!(sent["Read"] < 60, "{sent:?}");
 }
 
+/// Its attributes, and so its length, went with the name.
 fn a_file_without_a_name_is_fetched_ahead(two: &Two<'_>) {
     let program = "os.unlink('f')\nfor at in range(0, 300 * 512, 512): check(at, 512)";
     let sent = sent_by(two, program);

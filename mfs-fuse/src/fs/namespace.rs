@@ -1,6 +1,7 @@
 //! Names: finding, making, removing and moving them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::clock::since_boot;
@@ -15,6 +16,9 @@ use super::known::Believed;
 use super::process::Asker;
 use super::write_back::is_away;
 use super::{MountedFs, Place, Request};
+
+/// Longest that a lookup waits for what is kept back of its file: else a silent home would be waited for twice.
+const WRITE_PATIENCE: Duration = Duration::from_millis(500);
 
 // === impl MountedFs ===
 
@@ -78,7 +82,7 @@ impl MountedFs {
     }
 
     /// Takes home what is kept back of the file of a name, for which its home would recall the lease to answer a lookup. Whether
-    /// it was leased so.
+    /// it was leased so, and that is done.
     async fn writes_named(
         self: &Arc<Self>,
         asker: Asker,
@@ -86,9 +90,11 @@ impl MountedFs {
         name: &FileName,
     ) -> Result<bool, Errno> {
         let file = self.cache.node(place.node).file_of(place.home, name);
-        match file.map(|(_, home)| (place.node, home)).filter(|key| self.cache.behind.has(*key)) {
-            Some(key) => self.write_kept_to_look(asker, key).await.map(|_| true),
-            None => Ok(false),
+        let key = file.map(|(_, home)| (place.node, home));
+        let Some(key) = key.filter(|key| self.cache.behind.has(*key)) else { return Ok(false) };
+        match tokio::time::timeout(WRITE_PATIENCE, self.write_kept_to_look(asker, key)).await {
+            Ok(written) => written.map(|_| true),
+            Err(_) => Ok(false), // it goes on
         }
     }
 

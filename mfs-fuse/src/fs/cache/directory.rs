@@ -18,7 +18,7 @@ const ENTRY_BYTES: usize = size_of::<DirEntry>() + 32;
 /// By so many names it is guessed what the others are like.
 const SAMPLE: usize = 32;
 
-/// A longer listing is not mended: that holds the lock of the cache, perhaps for somebody who wants its first entry alone.
+/// A longer listing is not mended, nor gathered from names: that holds the lock of the cache, perhaps for somebody who wants its first entry alone.
 const MOST_MENDED: usize = 16_384;
 
 /// So many names are noted as missing before all those are forgotten, or half as many as there are. A spool never uses one twice.
@@ -131,9 +131,9 @@ impl Directory {
         known.lasting(tenures).map(|_| known.name.clone())
     }
 
-    /// Its names that lead to known files, in no order, if it is known to have no others.
+    /// Its names that lead to known files, in no order, if it is known to have no others, and they are not too many.
     pub(super) fn files(&self) -> Option<impl Iterator<Item = (&FileName, InodeNo)>> {
-        self.is_complete.then(|| {
+        (self.is_complete && self.names.len() <= MOST_MENDED).then(|| {
             self.names.iter().filter_map(|(name, known)| match known.name {
                 Name::File(_, ino) => Some((name, ino)),
                 Name::Absent | Name::Unknown => None,

@@ -241,7 +241,7 @@ impl NodeCache {
     }
 
     /// The same without a listing, which a new name ends: for who reads what he has written, or writes beside what he reads. They
-    /// are gathered once for a sweep, whereby the cursor of its files is lost. Only for a user who may list it.
+    /// are gathered once for a sweep. Only for a user who may list it.
     pub(in crate::fs) fn gathered(
         &self,
         now: Duration,
@@ -259,9 +259,7 @@ impl NodeCache {
             }
         };
         let entries = Entries::gathered(self.unlisted(now, directory)?, order);
-        let Sweep { guess, places, .. } = &mut self.inner.lock().sweep;
-        guess.keep(directory.home, order, &entries);
-        places.remove(&(directory.home, FileKind::Regular));
+        self.inner.lock().sweep.guess.keep(directory.home, order, &entries);
         Some(entries)
     }
 

@@ -484,7 +484,7 @@ impl Pages {
 }
 
 /// Runs `work` on a thread that may block.
-fn apart(work: impl FnOnce() + Send + 'static) {
+pub(super) fn apart(work: impl FnOnce() + Send + 'static) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(work)),
         // A thread that reads requests: it would wait for the READ that it has yet to answer.

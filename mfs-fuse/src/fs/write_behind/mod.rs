@@ -308,11 +308,6 @@ impl WriteBehind {
         file.and_then(|file| file.attr.as_ref()).is_some_and(|attr| attr.xattrs.lacks(name))
     }
 
-    /// Whether much was forgotten of what was read, since it said so last.
-    pub fn has_ebbed(&self) -> bool {
-        self.reserve.has_ebbed()
-    }
-
     /// Whether a file is leased so, or anything of it is yet to go home.
     pub(super) fn has(&self, key: Key) -> bool {
         self.files.lock().contains_key(&key)

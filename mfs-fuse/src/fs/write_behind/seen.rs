@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use mfs::ebb::give_back_memory;
 
 use super::reserve::Reserved;
+use crate::fs::pages::apart;
 
 /// Most bytes of one file.
 const MOST: usize = 256 << 10;
@@ -128,13 +130,21 @@ impl Seen {
         let is_apart =
             |(at, piece): &(&u64, &Vec<u8>)| last.replace(*at + piece.len() as u64) != Some(**at);
         self.pieces.range(from..stop).filter(is_apart).nth(AROUND.1 - 1)?;
-        if self.reserved.is_none() {
-            // It may grow.
-            let reserved = reserve(self.end.saturating_add(MOST_IF_READ as u64))?;
-            self.of_all.fetch_sub(self.bytes, Ordering::Relaxed);
-            (self.reserved, self.of_all) = (Some(reserved), Arc::new(self.bytes.into()));
+        let had = self.reserved.as_ref().map_or(0, |reserved| reserved.bytes as u64);
+        if had < self.end {
+            // When it has outgrown that all is forgotten, and fetched anew.
+            let growth = (self.end / 4).max(MOST_IF_READ as u64);
+            self.add_room(reserve(self.end.saturating_add(growth) - had)?);
         }
         Some((from, stop - from))
+    }
+
+    fn add_room(&mut self, more: Reserved) {
+        if let Some(reserved) = &mut self.reserved {
+            return reserved.add(more);
+        }
+        self.of_all.fetch_sub(self.bytes, Ordering::Relaxed);
+        (self.reserved, self.of_all) = (Some(more), Arc::new(self.bytes.into()));
     }
 
     /// How many bytes are known without a gap up to an offset, as far as that matters.
@@ -294,8 +304,14 @@ impl Seen {
 
     /// Forgets all but where the file ends.
     fn forget(&mut self) {
-        self.pieces.clear();
-        self.reserved.iter().for_each(|reserved| reserved.has_freed(self.bytes));
+        let pieces = std::mem::take(&mut self.pieces);
+        if self.bytes > MOST_OF_ALL {
+            // That takes a while, and all files are locked.
+            apart(move || {
+                drop(pieces);
+                give_back_memory();
+            });
+        }
         self.whole_from = self.end;
         self.count(0);
         self.age = next_age();
@@ -428,12 +444,10 @@ mod tests {
         }
     }
 
-    /// How often a file of 400 MiB is fetched for 50,000 pages in no order, where so many bytes may be reserved.
-    fn fetched_at_random(most: u64, all: &Arc<AtomicUsize>) -> (u64, Reserve) {
-        const PAGES: u64 = 102_400;
-        let (mut seen, reserve) = (Seen::new(PAGES * PAGE, Arc::clone(all)), Reserve::default());
-        let mut times = 0;
-        for offset in (0..50_000_u64).map(|step| step.pow(3) % 1_000_003 % PAGES * PAGE) {
+    /// How often a file is fetched for 50,000 of its pages in no order, where so many bytes may be reserved.
+    fn fetched_at_random(seen: &mut Seen, (reserve, most): (&Reserve, u64)) -> u64 {
+        let (mut times, pages) = (0, seen.end / PAGE);
+        for offset in (0..50_000_u64).map(|step| step.pow(3) % 1_000_003 % pages * PAGE) {
             if seen.read(offset, PAGE as usize).is_none() {
                 let wanted = seen.plan(offset, PAGE as u32, &|bytes| reserve.take(bytes, most));
                 let Wanted { offset, size, age } = wanted.unwrap();
@@ -441,20 +455,32 @@ mod tests {
                 times += 1;
             }
             assert!(seen.read(offset, PAGE as usize).is_some());
-            assert!(all.load(Ordering::Relaxed) <= MOST_IF_READ, "other files have their room");
         }
-        (times, reserve)
+        times
     }
 
     #[test]
     fn who_reads_all_over_a_file_gets_it_whole_if_there_is_room_for_that() {
-        let all = Arc::default();
-        let (times, reserve) = fetched_at_random(1 << 30, &all);
-        assert!(times < 12_000, "{times}");
-        assert_eq!([reserve.has_ebbed(), reserve.has_ebbed()], [true, false]);
-        let (times, reserve) = fetched_at_random(400 << 20, &all);
-        assert!(times > 45_000 && !reserve.has_ebbed(), "{times}");
-        assert_eq!(all.load(Ordering::Relaxed), 0);
+        for (most, expected) in [(1 << 30, 0..12_000), (400 << 20, 45_000..50_001)] {
+            let all = Arc::default();
+            let mut seen = Seen::new(400 << 20, Arc::clone(&all));
+            let times = fetched_at_random(&mut seen, (&Reserve::default(), most));
+            assert!(expected.contains(&times), "{times}");
+            assert!(all.load(Ordering::Relaxed) <= MOST_IF_READ, "other files have their room");
+            drop(seen);
+            assert_eq!(all.load(Ordering::Relaxed), 0);
+        }
+    }
+
+    #[test]
+    fn its_room_grows_with_it_or_nothing_more_is_fetched_around() {
+        for (most, expected) in [(1 << 30, 0..2_000), (30 << 20, 35_000..50_001)] {
+            let (mut seen, reserve) = (Seen::new(10 << 20, Arc::default()), Reserve::default());
+            assert!(fetched_at_random(&mut seen, (&reserve, most)) < 300);
+            seen.write(80 << 20, &[1; LARGE + 1]);
+            let times = fetched_at_random(&mut seen, (&reserve, most));
+            assert!(expected.contains(&times), "{times}");
+        }
     }
 
     #[test]
