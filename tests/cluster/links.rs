@@ -11,7 +11,7 @@ fn slow_down(node: Node<'_>, megabits: &str) {
     assert!(made.expect("mfs lab exec starts").success(), "the kernel needs CONFIG_TUN");
 }
 
-/// Nodes of which the first has such a link.
+/// Nodes of which the first has such a link. It has listed /data of n2: of a name that is made there beside /mfs it hears 10 ms late.
 fn linked(setup: Setup, megabits: &str) -> Cluster {
     let cluster = setup.up();
     slow_down(cluster.node(1), megabits);
@@ -28,7 +28,7 @@ fn assert_recalls_answered(cluster: &Cluster) {
 #[test]
 fn a_message_may_take_longer_than_a_ping() {
     let cluster = linked(Setup::nodes(2), "1.5");
-    cluster.node(2).run("head -c 1M /dev/urandom >/data/f");
+    cluster.node(2).run("head -c 1M /dev/urandom >/mfs/n2/data/f");
     cluster.node(1).run("cd /mfs/n2/data && timeout 90 dd if=f of=g bs=1M iflag=direct");
     cluster.node(2).run("cmp /data/f /data/g");
 }
@@ -36,7 +36,7 @@ fn a_message_may_take_longer_than_a_ping() {
 #[test]
 fn readings_that_queue_for_longer_than_the_timeout_succeed() {
     let cluster = linked(Setup::nodes(2).mounted("timeo=6"), "16");
-    cluster.node(2).run("truncate -s 24M /data/f");
+    cluster.node(2).run("truncate -s 24M /mfs/n2/data/f");
     let read = "dd if=/mfs/n2/data/f of=/dev/null bs=1M count=1 iflag=direct skip={}";
     cluster.node(1).run(&format!("seq 0 23 | xargs -P 24 -I {{}} {read}"));
     let abandoned = &cluster.node(1).mount_figures()["mfs_client_requests_abandoned_total"];
@@ -46,7 +46,7 @@ fn readings_that_queue_for_longer_than_the_timeout_succeed() {
 #[test]
 fn a_recall_waits_for_stores_that_take_long_to_come_home() {
     let cluster = linked(Setup::nodes(3), "16");
-    cluster.node(2).run("truncate -s 14M /data/f");
+    cluster.node(2).run("truncate -s 14M /mfs/n2/data/f");
     let program = "import mmap, os, sys
 pages = mmap.mmap(os.open('/mfs/n2/data/f', os.O_RDWR), 0)
 pages[:] = pages[:].replace(bytes(1), b'x')
