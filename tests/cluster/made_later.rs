@@ -325,3 +325,26 @@ for n in range(300):
     let figures = cluster.node(1).mount_figures();
     assert!(figures["mfs_mount_requests_total"].as_u64() < Some(7 * 300), "{figures}");
 }
+
+/// Else a call would wait for a silent home twice, each time as long as `timeo=` says.
+#[test]
+fn a_lookup_is_sent_though_the_writes_of_its_file_are_not_answered() {
+    let cluster = Setup::nodes(2).mounted("hard").mfs_only().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("mkfifo /run/mfs/go-on");
+    n2.kill_daemon();
+    // The first one, of no bytes, goes with the creation.
+    n2.start_failing("apply:Write@2=hold");
+    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+    let program = "import threading
+f = os.open('new', os.O_WRONLY | os.O_CREAT | os.O_EXCL); os.fstat(f); os.write(f, text(1))
+renaming = threading.Thread(target=os.rename, args=('new', 'old')); renaming.start()
+pause(); renaming.join(); print(os.stat('old').st_size)";
+    let before = n1.sent("Lookup");
+    let size = run(&cluster, "d", program, || {
+        eventually("it is looked up", LONG, || n1.sent("Lookup") > before);
+        assert_eq!(n2.path("/data/d/new").metadata().expect("it is there").len(), 0);
+        n2.run("echo >/run/mfs/go-on");
+    });
+    assert_eq!(size, "2000");
+}
