@@ -76,8 +76,12 @@ impl Choice<'_> {
         trail.patience = PATIENCE.1.min(trail.patience + PATIENCE.0);
         // Who uses one directory alone wants nothing of those beside it.
         let parent = parent.filter(|(_, parent)| self.cache.has_sibling((*parent, kind), home));
-        if let Some(parent) = parent.clone().filter(|_| self.cursor(home).is_none()) {
-            self.enter(&mut trail.visits, parent, Some(home));
+        // Without a listing nothing shows that he walks it; and what is fetched in vain refuses an open with O_NONBLOCK at its home.
+        if let Some((file, parent)) = &parent
+            && self.cursor(home).is_none()
+            && self.listing(file, *parent).is_some()
+        {
+            self.enter(&mut trail.visits, (file.clone(), *parent), Some(home));
         }
         let own = self.enter(&mut trail.visits, (file, home), Some(self.used.ino));
         if own.is_none_or(|entries| self.consider(home, &entries, &mut wanted, &mut entries.len()))

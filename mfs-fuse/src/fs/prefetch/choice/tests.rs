@@ -122,6 +122,21 @@ fn nothing_is_taken_of_a_directory_that_may_have_other_names() {
 }
 
 #[test]
+fn nothing_is_taken_above_the_reader_unless_that_is_listed() {
+    let above = || [directory(2), directory(3), file(4)];
+    for (is_listed, expected) in [(true, vec![4]), (false, vec![])] {
+        let tree = Tree::new();
+        tree.list(1, []).make(1, above());
+        if is_listed {
+            tree.list(1, above());
+        }
+        tree.list(2, [large_file(20)]).list(3, [large_file(30)]);
+        assert!(tree.choose(2, &large_file(20), 9).is_empty());
+        assert_eq!(tree.choose(3, &large_file(30), 9), expected);
+    }
+}
+
+#[test]
 fn what_found_no_room_is_taken_next_time() {
     let tree = Tree { room: Arc::new(Semaphore::new(2)), ..Tree::new() };
     tree.list(1, [large_file(2), file(3), file(4), file(5)]);
