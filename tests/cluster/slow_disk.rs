@@ -18,6 +18,8 @@ fn holding(setup: Setup, operation: &str, count: usize) -> Cluster {
         let held = "exec 3>/mfs/n2/data/f; mfs why /mfs/n2/data/f --json";
         cluster.node(1).try_run(held).stdout.contains("behind")
     });
+    // Its release comes after close(2); beside that open another one gets no lease.
+    eventually("n2 has closed it", LONG, || home.daemon_figures()["mfs_server_opens"] == 0);
     cluster
 }
 
