@@ -323,7 +323,8 @@ for n in range(300):
     os.fstat(f); os.write(f, text(n)); os.close(f)";
     run(&cluster, "d", program, || {});
     let figures = cluster.node(1).mount_figures();
-    assert!(figures["mfs_mount_requests_total"].as_u64() < Some(7 * 300), "{figures}");
+    let requests = figures["mfs_mount_requests_total"].as_u64().expect("a count");
+    assert!(requests < 7 * 300, "{figures}");
 }
 
 /// Else a call would wait for a silent home twice, each time as long as `timeo=` says.

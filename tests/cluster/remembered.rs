@@ -101,7 +101,9 @@ fn reads_more_than_may_be_guarded(directories: u32, tries: u32) {
         n1.try_run("cat /mfs/n2/srv/d/1/1").stdout == "old\n"
             && n2.daemon_figures()["mfs_server_files_guarded"].as_u64() > Some(0)
     });
-    assert!(n2.daemon_figures()["mfs_server_files_guarded_limit"].as_u64() < Some(2_000));
+    assert!(
+        n2.daemon_figures()["mfs_server_files_guarded_limit"].as_u64().expect("a count") < 2_000
+    );
     let with_new_mount = || {
         n1.run("umount /mfs && mount /mfs");
         requests_of(n1, "/mfs/n2/srv/d", "ls -lR", "cat */*")

@@ -162,7 +162,7 @@ fn memory_follows_wherever_a_stack_pointer_is() {
     let job = Moving::begin(&cluster, "exec /data/program");
     for to in ["n1", "n2"] {
         let told = migrate(&job, to);
-        assert!(told["image_bytes"].as_u64() < Some(16 << 20), "{told}");
+        assert!(told["image_bytes"].as_u64().expect("a size") < 16 << 20, "{told}");
         assert!(told["followed_bytes"].as_u64() >= Some(100 << 20), "{told}");
     }
     is_fine(job);
