@@ -140,6 +140,7 @@ impl Choice<'_> {
         first: Option<InodeNo>,
     ) -> Option<Entries> {
         let entries = self.entries(&file, home, self.cursor(home).is_none())?;
+        // Asked again: a listing that replaces gathered names ends the cursor.
         if self.cursor(home).is_none() {
             let find = |first| entries.find(0, |entry| entry.ino == first);
             let next = first.and_then(find).map_or(0, |(at, _)| at);
