@@ -64,6 +64,8 @@ fn a_lost_answer_to_a_close_makes_a_conflict_only_with_what_others_wrote() {
             let held = "exec 3>/mfs/n2/data/f; mfs why /mfs/n2/data/f --json";
             n1.try_run(held).stdout.contains("behind")
         });
+        // Its release comes after close(2); beside that open another one gets no lease.
+        eventually("n2 has closed it", LONG, || n2.daemon_figures()["mfs_server_opens"] == 0);
         let line = "/bin/echo text >/mfs/n2/data/f 2>/dev/null";
         let mut writer = n1.command("sh").args(["-c", line]).spawn().expect("it starts");
         eventually("it is written", LONG, || {

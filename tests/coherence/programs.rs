@@ -193,6 +193,7 @@ fn running(two: &Two<'_>) {
 fn a_program_that_is_written_cannot_be_run(two: &Two<'_>) {
     two.steady().shell("cp /bin/true program && chmod 755 program && ./program");
     two.b.sees(0, |b| b.try_shell("./program").0);
+    two.a.sees(true, |a| a.size("program").is_ok());
     let fd = two.a.open("program", O_RDWR).unwrap();
     let (status, said) = two.b.try_shell("./program");
     assert_eq!(status, 126, "{said}");
