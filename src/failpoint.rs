@@ -32,6 +32,8 @@ pub enum Point {
     Journaled,
     /// mfsd has been admitted to a cluster, and not written it down.
     Admitted,
+    /// The caretaker has handed what it kept to the next mfsd, and is about to end.
+    HandedOver,
     /// A mount is about to send a request.
     Send,
     /// A mount has handed a request to the transport.
@@ -141,7 +143,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -149,6 +151,7 @@ impl Point {
         Self::Journal,
         Self::Journaled,
         Self::Admitted,
+        Self::HandedOver,
         Self::Send,
         Self::Sent,
         Self::Received,
@@ -177,6 +180,7 @@ impl fmt::Display for Point {
             Self::Journal => "journal",
             Self::Journaled => "journaled",
             Self::Admitted => "admitted",
+            Self::HandedOver => "handed-over",
             Self::Send => "send",
             Self::Sent => "sent",
             Self::Received => "received",

@@ -312,6 +312,37 @@ for turn in range(3):
     assert!(user.wait().expect("it is a child").success());
 }
 
+/// The caretaker of one mfsd gets no processor until the next mfsd runs, and has a caretaker of its own.
+#[test]
+fn a_caretaker_that_ends_late_takes_nothing_from_the_next() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.kill_daemon();
+    n2.start_failing("handed-over=stop");
+    let program = "import os, sys
+fd = os.open('/mfs/n2/data/f', os.O_RDWR | os.O_CREAT)
+os.unlink('/mfs/n2/data/f'); os.write(fd, b'1'); os.fsync(fd)
+print('begun', flush=True); sys.stdin.readline()
+os.write(fd, b'2'); os.fsync(fd); print(os.pread(fd, 9, 0).decode())";
+    let said = n1.run_paused(program, &[], || {
+        n2.kill_daemon();
+        n2.start();
+        let late = "pgrep -x --runstates T mfs-caretaker";
+        eventually("it stands", Duration::from_secs(30), || n2.try_run(late).status.success());
+        n2.run(&format!("late=$({late}); kill -CONT $late; tail --pid $late -s 0.02 -f /dev/null"));
+        // This one keeps the sockets of its mfsd until the next is there, which has to wait for it.
+        n2.run("kill -STOP $(pgrep -x --runstates S,R mfs-caretaker)");
+        n2.kill_daemon();
+        let goes_on = format!(
+            "until pgrep -x mfsd >/dev/null; do sleep 0.02; done; sleep 0.5; kill -CONT $({late})"
+        );
+        let mut waker = beside(n2, &goes_on);
+        n2.start();
+        assert!(waker.wait().expect("it is a child").success());
+    });
+    assert_eq!(said, "12");
+}
+
 /// Permissions are decided when a file is opened, not when it is taken again: a program that made its
 /// file read-only (or gave it away) while it writes it goes on. Another that asks now is refused.
 #[test]

@@ -28,6 +28,7 @@ use std::time::Duration;
 use mfs::clock;
 use mfs::config::paths;
 use mfs::export::{InodeKey, inode_key};
+use mfs::failpoint::{self, Point};
 use mfs::types::{DataVersion, Timestamp};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, StatxFlags, StatxTimestamp};
@@ -157,11 +158,13 @@ impl Caretaker {
             files.retain(is_removed);
             is_wanted = !files.is_empty() && is_asked(&listener, PATIENCE - SOON)?;
         }
+        // Before the next mfsd hears the last word, or that it has come for nothing: it takes the name then.
+        let removed = fs::remove_file(path);
         if is_wanted {
             hand_over(&files, &listener.accept()?.0)?;
+            failpoint::reach(Point::HandedOver, || "");
         }
-        // The next mfsd may have come for nothing: it hears so when this process has ended, and takes the name then.
-        fs::remove_file(path)
+        removed
     }
 
     /// Waits until mfsd has ended or somebody comes; says whether it has ended.
