@@ -382,10 +382,13 @@ def in_place(directory, _inputs):
     yield "sqlite, 50 MB: one of 300 queries for a row", asked([f"SELECT b FROM t WHERE {some(1)}" for _ in range(300)])
     yield "one of 1,500 for ten rows", asked([f"SELECT b FROM t WHERE {some(10)}" for _ in range(1500)])
     yield "a twentieth of the rows, by an index", asked([f"SELECT sum(length(b)) FROM t INDEXED BY i WHERE a > {2 ** 63 * 9 // 10}"])
+    yield "a third of them so", asked([f"SELECT sum(length(b)) FROM t INDEXED BY i WHERE a > {2 ** 63 // 3}"])
     yield "one of 60 changes of 50 rows", asked([f"UPDATE t SET a = random() WHERE {some(50)}" for _ in range(60)])
     with open(f"{directory}/blocks", "r+b", 0) as file:
         rewrite = lambda offset: os.pwrite(file.fileno(), os.pread(file.fileno(), block, offset), offset)
         yield "read a block of 64 KiB and write it back, in sequence", growth.each(rewrite, range(0, 1000 * block, block))
+        time.sleep(2)
+        yield "after a pause, read it in blocks of 4 KiB", growth.each(lambda offset: os.pread(file.fileno(), 4096, offset), range(0, 1000 * block, 4096))
 
 
 def repeats(directory, _inputs):

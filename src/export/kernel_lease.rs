@@ -4,7 +4,7 @@
 //! only to store through a mapping, and whoever wants to, or wants to cut the file off, waits: until the lease
 //! is given back, or for `/proc/sys/fs/lease-break-time` seconds. Of changes of names and attributes it tells
 //! nothing. (fs/locks.c, `__break_lease`.) With F_WRLCK nobody else has the file open at all, and who wants to read it
-//! waits, too.
+//! waits, too. Who says O_NONBLOCK is refused, unless the lease has a [`Porter`].
 //!
 //! Lock order: `KernelLeases::setting`, which is held while the kernel is asked, before `KernelLeases::files`.
 
@@ -23,22 +23,32 @@ use super::local_use::LocalUse;
 use super::open_file::{Body, OpenFile};
 use super::sys::{self, FileLease};
 use super::tree::Tree;
+use super::watch::{MOST_PORTERS, Porter};
 use super::{Export, Pool, local_use};
 use crate::sync::Mutex;
 use crate::types::{FileId, InodeNo};
 
 /// Called with the files that somebody waits to write.
-pub type OnWriters = Box<dyn Fn(&[InodeNo]) + Send>;
+pub type OnWriters = Box<dyn Fn(&[InodeNo]) + Send + Sync>;
 
 /// The leases of one export, and the thread that is told of those who wait for them.
 #[derive(Debug)]
 pub(super) struct KernelLeases {
     /// Each keeps a descriptor open.
     budget: FdBudget,
-    told: OnceLock<Breaks>,
+    porters: FdBudget,
+    told: OnceLock<Told>,
     /// Held from asking the kernel until it is known: who looks takes a lease and gives it back.
     setting: Mutex<()>,
     files: Arc<Mutex<HashMap<RawFd, Leased>>>,
+}
+
+/// Who hears of those who wait.
+struct Told {
+    breaks: Breaks,
+    wake: Arc<OnWriters>,
+    /// How long it may take him to give a lease back.
+    longest: Duration,
 }
 
 /// A file on which there is a lease.
@@ -56,6 +66,8 @@ pub struct KernelLease {
     file: FileId,
     /// The description of an open that may have ended since. `None` once this is dropped.
     fd: Option<Arc<OwnedFd>>,
+    /// Dropped after the lease is given back.
+    porter: Option<Porter>,
     _slot: FdSlot,
 }
 
@@ -93,8 +105,10 @@ impl Export {
                 longest.as_secs()
             );
         }
-        match leases.start(wake) {
-            Ok(told) => drop(leases.told.set(told)), // by whoever composes the daemon, once
+        let wake = Arc::new(wake);
+        match leases.start(Arc::clone(&wake)) {
+            // By whoever composes the daemon, once.
+            Ok(breaks) => drop(leases.told.set(Told { breaks, wake, longest })),
             Err(error) => tracing::warn!("local writers cannot be noticed in time: {error}"),
         }
     }
@@ -136,6 +150,18 @@ impl Export {
         self.lease(open, FileLease::Write).map(|(lease, _)| lease)
     }
 
+    /// The same, and who opens it with O_NONBLOCK waits, too: so it may last. `None` also if there is no porter to be had.
+    /// Waits for a thread to start.
+    pub fn lease_for_long(&self, open: &OpenFile) -> Option<KernelLease> {
+        let leases = &self.tree.kernel_leases;
+        let (told, slot, ino) = (leases.told.get()?, leases.porters.take().ok()?, open.number());
+        let mut lease = self.lease_for_writing(open)?;
+        let wake = Arc::clone(&told.wake);
+        let porter = Porter::employ(open.as_fd()?, slot, told.longest, move || wake(&[ino]));
+        lease.porter = Some(porter.inspect_err(|error| tracing::debug!(%error, "no porter")).ok()?);
+        Some(lease)
+    }
+
     /// To be called under [`KernelLeases::setting`].
     fn lease<'o>(
         &self,
@@ -153,14 +179,14 @@ impl Export {
             Entry::Occupied(_) => return None,
             Entry::Vacant(place) => drop(place.insert(leased)),
         }
-        let set = told.listen(fd.as_fd()).and_then(|()| sys::set_lease(fd.as_fd(), kind));
+        let set = told.breaks.listen(fd.as_fd()).and_then(|()| sys::set_lease(fd.as_fd(), kind));
         if !matches!(set, Ok(true)) {
             leases.files.lock().remove(&fd.as_raw_fd());
             return None;
         }
         let (tree, file) = (Arc::clone(&self.tree), open.file().clone());
         tree.opens.note(&file, fd);
-        Some((KernelLease { tree, file, fd: Some(Arc::clone(fd)), _slot: slot }, fd))
+        Some((KernelLease { tree, file, fd: Some(Arc::clone(fd)), porter: None, _slot: slot }, fd))
     }
 }
 
@@ -168,7 +194,8 @@ impl Export {
 
 impl KernelLeases {
     pub(super) fn new(budget: FdBudget) -> Self {
-        Self { budget, told: OnceLock::default(), setting: Mutex::default(), files: Arc::default() }
+        let (porters, (told, setting, files)) = (budget.part(MOST_PORTERS), Default::default());
+        Self { budget, porters, told, setting, files }
     }
 
     /// Looks at what the kernel counts of a file by these descriptors of it.
@@ -188,7 +215,7 @@ impl KernelLeases {
         self.told.get().map(|_| self.budget.part(self.budget.limit() / 2))
     }
 
-    fn start(&self, wake: OnWriters) -> io::Result<Breaks> {
+    fn start(&self, wake: Arc<OnWriters>) -> io::Result<Breaks> {
         let files = Arc::clone(&self.files);
         Breaks::start("mfs-writers", move |fd| {
             let known = files.lock();
@@ -201,6 +228,12 @@ impl KernelLeases {
                 wake(&awaited);
             }
         })
+    }
+}
+
+impl fmt::Debug for Told {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Told").field("breaks", &self.breaks).finish_non_exhaustive()
     }
 }
 

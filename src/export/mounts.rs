@@ -475,8 +475,12 @@ pub fn stand_among_descriptors() {
 /// A path to what the descriptor is open on, for system calls that take only paths. It leads there
 /// directly, whatever the file's own path is now, and is for following; by the calling thread alone.
 pub(super) fn proc_path(fd: BorrowedFd<'_>) -> String {
-    let number = fd.as_raw_fd();
-    if STANDS_THERE.get() { number.to_string() } else { format!("{DESCRIPTORS}/{number}") }
+    if STANDS_THERE.get() { fd.as_raw_fd().to_string() } else { process_path(fd) }
+}
+
+/// The same for any thread of this process.
+pub(super) fn process_path(fd: BorrowedFd<'_>) -> String {
+    format!("{DESCRIPTORS}/{}", fd.as_raw_fd())
 }
 
 /// Where the descriptor leads to, as a path in this process's view.

@@ -52,6 +52,8 @@ pub struct Taking {
     pub parked: Option<ParkingToken>,
     /// Its program does not hold it yet, as it does one that is taken again in a new session: those come first.
     pub is_new: bool,
+    /// The lease that may come with it is kept as long as the file is read: none is wanted that refuses opens with O_NONBLOCK.
+    pub reads_on: bool,
 }
 
 /// Names locks that are parked while their processes move; chosen by the home of the job, and not to be guessed.

@@ -161,6 +161,8 @@ pub mod features {
     pub const READS_AHEAD: u64 = 1 << 22;
     /// The client says when the server knows what it writes and runs from before its greeting.
     pub const REOPENS: u64 = 1 << 23;
+    /// The server heeds `reads_on` of a lock.
+    pub const PORTERS: u64 = 1 << 24;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -179,7 +181,8 @@ pub mod features {
         | WHOLE
         | ACCESSES
         | RETURNS
-        | READS_AHEAD;
+        | READS_AHEAD
+        | PORTERS;
 }
 
 // === impl Versions ===

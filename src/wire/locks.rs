@@ -163,6 +163,7 @@ mod tests {
             by: LockHolder::Description,
             parked: None,
             is_new: false,
+            reads_on: false,
         },
     };
 

@@ -218,6 +218,7 @@ impl From<Operation> for Body {
                 by_description: o.taking.by == LockHolder::Description,
                 parked: field::encode_parked(o.taking.parked),
                 is_new: o.taking.is_new,
+                reads_on: o.taking.reads_on,
             }),
         }
     }
@@ -503,6 +504,7 @@ fn decode_on_open(body: Body) -> Result<Operation, Undecodable> {
                 by: value::lock_holder(o.by_description),
                 parked: field::parked("set_lock.parked", &o.parked)?,
                 is_new: o.is_new,
+                reads_on: o.reads_on,
             },
         }
         .into(),

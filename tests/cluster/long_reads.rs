@@ -1,9 +1,9 @@
-//! Reading for long through an open for writing, as Fortran programs and databases do: with `local = "mfs-only"` that is fetched
-//! ahead. Elsewhere the lease would be in the way of processes at the home.
+//! Reading for long through an open for writing, as Fortran programs and databases do: that is fetched ahead, and keeps no
+//! process of the home out.
 
 use std::time::Duration;
 
-use mfs_tests::{Cluster, Setup, eventually};
+use mfs_tests::{Cluster, Node, Setup, eventually};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -26,16 +26,27 @@ fn with_file(setup: Setup) -> Cluster {
     cluster
 }
 
+fn porters(home: Node<'_>) -> u64 {
+    home.daemon_figures()["mfs_server_porters"].as_u64().expect("it is counted")
+}
+
+fn await_porter(home: Node<'_>) {
+    eventually("the reader has the lease", LONG, || porters(home) == 1);
+}
+
 #[test]
 fn it_is_fetched_ahead_after_a_pause_and_for_longer_than_a_second() {
-    let cluster = with_file(Setup::nodes(2).mfs_only());
-    let n1 = cluster.node(1);
-    let scan = "time.sleep(2)\nfor page in range(2000): check(page); time.sleep(0.003)";
-    n1.run(&format!("python3 -I -c \"{BEGIN}{scan}\""));
-    let sent = &n1.mount_figures()["mfs_client_requests_sent_total"];
-    let count = |kind| sent[kind].as_u64().unwrap_or(0);
-    assert!(count("Read") < 400 && count("Write") == 0, "{sent}");
-    assert!((1..4).contains(&count("SetLock")), "the lease is not asked for each second: {sent}");
+    for setup in [Setup::nodes(2), Setup::nodes(2).mfs_only()] {
+        let cluster = with_file(setup);
+        let n1 = cluster.node(1);
+        let scan = "time.sleep(2)\nfor page in range(2000): check(page); time.sleep(0.003)";
+        n1.run(&format!("python3 -I -c \"{BEGIN}{scan}\""));
+        let sent = &n1.mount_figures()["mfs_client_requests_sent_total"];
+        let count = |kind| sent[kind].as_u64().unwrap_or(0);
+        assert!(count("Read") < 400 && count("Write") == 0, "{sent}");
+        assert!((1..4).contains(&count("SetLock")), "it is not asked for each second: {sent}");
+        eventually("no porter is left", LONG, || porters(cluster.node(2)) == 0);
+    }
 }
 
 #[test]
@@ -60,12 +71,65 @@ fn a_lock_of_the_reader_becomes_known_at_home() {
 }
 
 #[test]
-fn elsewhere_it_keeps_nobody_out_who_does_not_wait() {
+fn it_keeps_nobody_out_who_does_not_wait() {
+    let cluster = with_file(Setup::nodes(3));
+    let n2 = cluster.node(2);
+    let writers = [(2, "/data/f"), (2, "/mfs/n2/data/f"), (3, "/mfs/n2/data/f")];
+    for (turn, (writer, path)) in writers.into_iter().enumerate() {
+        let writer = cluster.node(writer);
+        let said = cluster.node(1).run_paused(&format!("{BEGIN}{READ_ON}"), &[], || {
+            await_porter(n2);
+            writer.run(&format!("dd if={path} iflag=nonblock count=1"));
+            await_porter(n2);
+            writer.run(&format!("printf by{turn} | dd of={path} oflag=nonblock conv=notrunc"));
+        });
+        assert_eq!(said, format!("by{turn}"));
+        eventually("no porter is left", LONG, || porters(n2) == 0);
+        n2.run("printf '   ' 1<>/data/f");
+    }
+}
+
+/// Who waits for a reader whose node stands still is let in when the lease is over, and when mfsd is, with or without its caretaker.
+#[test]
+fn a_porter_holds_nobody_for_ever() {
+    for killed in [None, Some("mfsd"), Some("'mfsd|mfs-caretaker'")] {
+        let cluster = with_file(Setup::nodes(2).mounted("dfsa=1,hard"));
+        let (n1, n2) = (cluster.node(1), cluster.node(2));
+        n1.run_paused(&format!("{BEGIN}{READ_ON}"), &[], || {
+            await_porter(n2);
+            n1.stop();
+            // A lease that mfsd has left may be there for a moment longer than its porter.
+            let flag = if killed.is_some() { "noctty" } else { "nonblock" };
+            let line =
+                format!("timeout -s KILL 60 dd if=/data/f of=/dev/null iflag={flag} status=none");
+            let mut opener = n2.command("sh").args(["-c", &line]).spawn().expect("it starts");
+            if let Some(names) = killed {
+                let waits = "grep fanotify /proc/$(pgrep -x dd)/wchan";
+                eventually("it waits", LONG, || n2.try_run(waits).status.success());
+                n2.run(&format!("kill -KILL $(pgrep -x {names})"));
+            }
+            assert!(opener.wait().expect("it is a child").success(), "{killed:?}");
+            n2.start();
+            n1.start();
+        });
+    }
+}
+
+#[test]
+fn who_finds_no_porter_reads_without_a_lease() {
     let cluster = with_file(Setup::nodes(2));
     let n2 = cluster.node(2);
-    let line = "! grep \"LEASE.*:$(stat -c %i /data/f) \" /proc/locks";
-    cluster.node(1).run_paused(&format!("{BEGIN}{READ_ON}"), &[], || {
-        eventually("the lease is over", LONG, || n2.try_run(line).status.success());
-        n2.run("sleep 0.5; dd if=/data/f iflag=nonblock count=1");
+    n2.run("for n in $(seq 40); do seq 9 >/data/$n; done");
+    let program = "import os, select, sys, time
+files = [os.open('/mfs/n2/data/%d' % (n + 1), os.O_RDWR) for n in range(40)]
+time.sleep(2)
+def read():
+    for f in files: assert os.pread(f, 2, 0) == b'1\\n'
+for _ in range(70): read()
+print('begun', flush=True)
+while not select.select([sys.stdin], [], [], 0.02)[0]: read()";
+    cluster.node(1).run_paused(program, &[], || {
+        let leases = "for n in $(seq 40); do grep \"LEASE.*:$(stat -c %i /data/$n) \" /proc/locks; done | wc -l";
+        eventually("as many as may be", LONG, || porters(n2) == 32 && n2.run(leases) == "32");
     });
 }

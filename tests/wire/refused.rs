@@ -56,6 +56,7 @@ fn open() -> v1::Open {
 fn set_lock() -> v1::SetLock {
     v1::SetLock {
         is_new: false,
+        reads_on: false,
         open: 1,
         owner: 1,
         family: v1::LockFamily::Range as i32,

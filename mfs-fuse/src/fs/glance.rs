@@ -94,6 +94,7 @@ impl MountedFs {
         local.open_at_once(
             &caller,
             &op::Open { file: file.clone(), open, access, flags, proof: None },
+            home,
         )?;
         self.has_opened(asker);
         let place = Place { node, file, home, backing: Backing::Local(local), is_root: false };

@@ -389,8 +389,15 @@ impl Local {
     }
 
     /// Opens a file for reading, to be given to the kernel, without waiting; see [`Export::open_at_once`].
-    pub fn open_at_once(&self, caller: &Caller, open: &op::Open) -> Option<LocalOpen> {
-        if !self.export.open_at_once(caller, open, &*self.opens) {
+    pub fn open_at_once(
+        &self,
+        caller: &Caller,
+        open: &op::Open,
+        ino: InodeNo,
+    ) -> Option<LocalOpen> {
+        // What another node has for itself may have a porter, which lets even this open wait.
+        if self.is_among(self.look(), ino) || !self.export.open_at_once(caller, open, &*self.opens)
+        {
             return None;
         }
         MOUNT_DIRECT_OPERATIONS.count(&Operation::Open(open.clone()));

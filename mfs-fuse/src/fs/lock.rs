@@ -169,10 +169,10 @@ impl MountedFs {
         ask: op::SetLock,
     ) -> Result<(), Errno> {
         let cache = self.cache.node(open.node);
-        let stamp = cache.stamp();
+        let (stamp, is_lasting) = (cache.stamp(), ask.taking.reads_on);
         let answer = open.backing.call_leased(origin, ask).await;
         if let Some(attr) = attr_in(&answer.changed, open.home) {
-            self.cache.behind.granted(&cache, stamp, open.node, answer.leases, attr);
+            self.cache.behind.granted(&cache, stamp, open.node, answer.leases, attr, is_lasting);
             self.cache.behind.doubt_attr((open.node, open.home));
             cache.note_attr(since_boot(), stamp, &answer.clone().map(|()| attr.clone()));
         }

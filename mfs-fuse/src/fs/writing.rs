@@ -138,7 +138,7 @@ impl MountedFs {
         if open.writes_behind
             && let Some(attr) = attr_in(&answer.changed, open.home)
         {
-            self.cache.behind.granted(&cache, stamp, open.node, answer.leases, attr);
+            self.cache.behind.granted(&cache, stamp, open.node, answer.leases, attr, false);
         }
         if let Some(returning) = returning {
             returning.end(since_boot(), &answer);

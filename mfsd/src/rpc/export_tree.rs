@@ -214,8 +214,10 @@ impl Tree for ExportTree {
         Some((Guard::new(lease, self.export.may_be_unmounted(open.file())), used))
     }
 
-    fn guard_alone(&self, open: &OpenFile) -> Option<Guard> {
-        let lease = self.export.lease_for_writing(open)?;
+    fn guard_alone(&self, open: &OpenFile, lasts: bool) -> Option<Guard> {
+        let export = &self.export;
+        let lease =
+            if lasts { export.lease_for_long(open)? } else { export.lease_for_writing(open)? };
         Some(Guard::new(lease, self.export.may_be_unmounted(open.file())))
     }
 

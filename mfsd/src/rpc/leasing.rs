@@ -241,7 +241,7 @@ impl<T: Tree> Dispatch<T> {
         };
         let told = opened.into_iter().chain(&telling.changed).find(|attr| attr.ino == ino)?;
         let version = DataVersion::of(told);
-        let guard = self.guard_writer(session, &open, version)?;
+        let guard = self.guard_writer(session, &open, version, false)?;
         let written = Some(Baseline::of::<T>(&open, version, T::path_of(&open)));
         Some(Wish { touch: (ino, Leases::WRITE_BEHIND), guard: Some(guard), written })
     }

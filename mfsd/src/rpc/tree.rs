@@ -189,8 +189,8 @@ pub(crate) trait Tree: Send + Sync + Sized + 'static {
     }
 
     /// Guards the file of an open that is for writing: nobody of this machine has it open otherwise. `None`: somebody
-    /// has, or it cannot be guarded.
-    fn guard_alone(&self, _open: &Self::Open) -> Option<Guard> {
+    /// has, or it cannot be guarded. `lasts`: so that nobody is refused who does not want to wait.
+    fn guard_alone(&self, _open: &Self::Open, _lasts: bool) -> Option<Guard> {
         None
     }
 

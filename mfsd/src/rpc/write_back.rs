@@ -96,16 +96,19 @@ impl<T: Tree> Dispatch<T> {
     }
 
     /// The same, and guards the file for a session that is `told` this version and may then keep back what it writes.
+    /// `lasts`: see [`Tree::guard_alone`].
     pub(super) fn guard_writer(
         &self,
         session: &Session<T>,
         open: &T::Open,
         told: DataVersion,
+        lasts: bool,
     ) -> Option<Guard> {
-        let Some(turn) = self.unsettled(session, open) else { return self.tree.guard_alone(open) };
+        let guard = || self.tree.guard_alone(open, lasts);
+        let Some(turn) = self.unsettled(session, open) else { return guard() };
         // First: who has the turn may open the file again, and would wait for a guard that nobody can be asked for.
         let _alone = turn.write();
-        let guard = self.tree.guard_alone(open)?;
+        let guard = guard()?;
         self.settle_in_turn(session, open);
         // If it was changed since, the new bytes would be taken for those of the lost lease.
         let new = self.coherence.writers.judge(&session.owner, T::file_of(open).1, told, |_| true);

@@ -17,6 +17,7 @@ mod groups;
 mod kinds;
 mod listed;
 mod marks;
+mod porter;
 mod room;
 mod sys;
 #[cfg(test)]
@@ -42,6 +43,7 @@ use crate::clock;
 use crate::types::op::Entry;
 use crate::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo};
 use marks::Idle;
+pub(super) use porter::{MOST_PORTERS, Porter};
 use watcher::Watcher;
 
 /// All watched files are looked through when more than one in so many of a share is unwanted.

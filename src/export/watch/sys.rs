@@ -59,13 +59,34 @@ pub(super) fn uncounted_group() -> io::Result<OwnedFd> {
 }
 
 fn group_with(more: c_uint) -> io::Result<OwnedFd> {
-    let flags = more
-        | libc::FAN_CLASS_NOTIF
-        | libc::FAN_CLOEXEC
-        | libc::FAN_NONBLOCK
-        | libc::FAN_REPORT_DFID_NAME_TARGET;
+    init(more | libc::FAN_CLASS_NOTIF | libc::FAN_NONBLOCK | libc::FAN_REPORT_DFID_NAME_TARGET)
+}
+
+/// A group that is asked before the file at `path` is opened; who opens it waits for the answer, or for the group's end.
+///
+/// # Errors
+/// EPERM without CAP_SYS_ADMIN, EMFILE if there are too many groups, EINVAL if the kernel asks nobody.
+pub(super) fn ask_before_opens(path: &str) -> io::Result<OwnedFd> {
+    let group = init(libc::FAN_CLASS_CONTENT | libc::FAN_UNLIMITED_MARKS)?;
+    mark(group.as_fd(), libc::FAN_MARK_ADD, libc::FAN_OPEN_PERM, path)?;
+    Ok(group)
+}
+
+/// Gives the calling thread an empty table of descriptors of its own (close_range(2)). Only for a thread that never uses one of the
+/// process afterwards, and hands none of its own to another: the numbers mean other things.
+///
+/// # Errors
+/// ENOMEM; the table is shared still.
+pub(super) fn leave_descriptors() -> io::Result<()> {
+    // SAFETY: takes no pointers. Nothing is closed for other threads, and this one has no use for it, as the caller guarantees.
+    let done =
+        unsafe { libc::syscall(libc::SYS_close_range, 0, c_uint::MAX, libc::CLOSE_RANGE_UNSHARE) };
+    if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+fn init(flags: c_uint) -> io::Result<OwnedFd> {
     // SAFETY: takes no pointers.
-    let fd = unsafe { libc::fanotify_init(flags, libc::O_RDONLY as c_uint) };
+    let fd = unsafe { libc::fanotify_init(flags | libc::FAN_CLOEXEC, libc::O_RDONLY as c_uint) };
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }

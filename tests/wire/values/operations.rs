@@ -182,8 +182,15 @@ fn on_open() -> impl Strategy<Value = Operation> {
 fn taking() -> impl Strategy<Value = Taking> {
     let by = select(vec![LockHolder::Process, LockHolder::Description]);
     let parked = prop::option::of(any::<[u8; 16]>().prop_map(ParkingToken));
-    (any::<u32>(), any::<u64>(), by, parked, any::<bool>()).prop_map(
-        |(pid, namespace, by, parked, is_new)| Taking { pid, namespace, by, parked, is_new },
+    (any::<u32>(), any::<u64>(), by, parked, any::<[bool; 2]>()).prop_map(
+        |(pid, namespace, by, parked, [is_new, reads_on])| Taking {
+            pid,
+            namespace,
+            by,
+            parked,
+            is_new,
+            reads_on,
+        },
     )
 }
 

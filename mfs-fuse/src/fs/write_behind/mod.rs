@@ -89,6 +89,8 @@ struct File {
     attr: Option<Attr>,
     /// When it was leased, or written last.
     used: Duration,
+    /// Its home refuses nobody on account of this lease: it is used by readings, too.
+    is_lasting: bool,
     batch: Option<Batch>,
     /// What its home does not know to be locked.
     locks: Option<Locks>,
@@ -131,7 +133,8 @@ impl WriteBehind {
         let _ = self.fs.set(Arc::downgrade(fs)); // a mount has one
     }
 
-    /// An answer to a request of `stamp` may have granted the lease on a file that was like this.
+    /// An answer to a request of `stamp` may have granted the lease on a file that was like this. `is_lasting`: the request
+    /// wanted no other (`Taking::reads_on`).
     pub(super) fn granted(
         &self,
         node: &NodeCache,
@@ -139,6 +142,7 @@ impl WriteBehind {
         home: NodeId,
         leases: Leases,
         attr: &Attr,
+        is_lasting: bool,
     ) {
         if !leases.contains(Leases::WRITE_BEHIND) {
             return;
@@ -156,6 +160,7 @@ impl WriteBehind {
                 known,
                 attr: None,
                 used: now,
+                is_lasting: false,
                 batch: None,
                 locks: None,
                 seen: None,
@@ -166,6 +171,7 @@ impl WriteBehind {
             let file = files.entry((home, attr.ino)).or_insert_with(new);
             (file.leased, file.known, file.used) = (true, known, now);
             (file.attr, file.is_length_taken) = (Some(attr.clone()), false);
+            file.is_lasting = is_lasting;
             return;
         }
         drop(files);
@@ -394,7 +400,7 @@ impl MountedFs {
     pub(super) fn may_write_behind(&self, node: NodeId, stamp: Stamp, answer: &Answered<Attr>) {
         let Ok(attr) = &answer.result else { return };
         let cache = self.cache.node(node);
-        self.cache.behind.granted(&cache, stamp, node, answer.leases, attr);
+        self.cache.behind.granted(&cache, stamp, node, answer.leases, attr, false);
     }
 
     /// Writes what of a file is kept back, and waits until it is written.

@@ -1,7 +1,8 @@
 //! Reading a file that is open for writing here and nowhere else, as databases do even when they only search.
 //!
-//! Reading does not prolong the lease (`IDLE`): all that time a process at the home that opens the file with O_NONBLOCK, as tar(1)
-//! does, would be refused. But it does where there are no such processes (`local = "mfs-only"`), and brings it back after a pause.
+//! Reading does not prolong the usual lease (`IDLE`): all that time a process at the home that opens the file with O_NONBLOCK, as tar(1)
+//! does, would be refused. Who reads on after its end asks for one with a porter, which lets these wait, and prolongs that. Where there are
+//! no such processes (`local = "mfs-only"`) any will do.
 //!
 //! Not here: what is known of it, and how much is fetched (`seen`).
 
@@ -33,11 +34,11 @@ impl MountedFs {
         offset: u64,
         size: u32,
     ) -> Option<Bytes> {
-        let prolongs = self.is_mfs_only(open);
+        let is_mfs_only = self.is_mfs_only(open);
         self.while_alone(open, |file| {
             let data = file.seen.as_ref()?.read(offset, size as usize)?;
             // Its home hears of locks when the lease ends, and `mfs locks` is to show them.
-            if prolongs && file.locks.is_none() {
+            if (is_mfs_only || file.is_lasting) && file.locks.is_none() {
                 file.used = since_boot();
             }
             Some(data)
@@ -73,12 +74,13 @@ impl MountedFs {
     }
 
     /// Asks for the lease again for who has closed one descriptor of a file and reads it through another: ar(1) and strip(1) copy
-    /// all that they have made so, 8 KiB at a time. Under `mfs-only`, for whoever reads in small pieces. It comes with the answer to a
+    /// all that they have made so, 8 KiB at a time. And for whoever reads on in small pieces. It comes with the answer to a
     /// lock (`locks`), and that of nobody changes nothing.
     async fn lease_to_read(&self, open: &OpenFile, asker: Asker, size: u32) -> Result<(), Errno> {
         let Some(home) = open.home_open().filter(|_| open.writes_behind) else { return Ok(()) };
         let (key, now) = ((open.node, open.home), since_boot());
-        let is_missed = size <= MOST_ASKED && self.is_mfs_only(open) && !self.cache.behind.has(key);
+        let may_last = self.is_mfs_only(open) || self.cache.node(open.node).has(features::PORTERS);
+        let is_missed = size <= MOST_ASKED && may_last && !self.cache.behind.has(key);
         let anew = (is_missed && home.used().misses_lease()).then_some(now);
         let Some(used) = anew.or_else(|| home.used().reads_on(now)) else { return Ok(()) };
         let is_usable = open.check().is_ok() && self.is_plain(key) && !home.is_used_by_others();
@@ -95,7 +97,7 @@ impl MountedFs {
             kind: LockKind::Unlock,
             range: LockRange { start: 0, end: 0 },
             wait: false,
-            taking: Taking::default(),
+            taking: Taking { reads_on: anew.is_some(), ..Taking::default() },
         };
         unless_unanswered(self.ask_for_lock(open, &open.origin(asker), nothing).await)?;
         if let Some(file) = self.cache.behind.files.lock().get_mut(&key) {

@@ -81,6 +81,18 @@ impl Coherence {
         })
     }
 
+    /// Has others than `session` forget the attributes of a file, if only that is why it may not keep anything back. Does not wait.
+    pub(in crate::rpc) fn make_way(&self, ino: InodeNo, session: SessionId) {
+        let uses = |holder, held: Leases| {
+            let in_use =
+                if holder == session { Leases::empty() } else { Leases::DATA | Leases::HANDLE };
+            held.intersects(in_use | Leases::WRITE_BEHIND)
+        };
+        if !self.has_holder(ino, uses) {
+            self.step(Event::Told(session, vec![(ino, Leases::ATTRIBUTES)]));
+        }
+    }
+
     /// A session has closed a file that it wrote: it keeps nothing of it back, unless it still `writes` it.
     pub(in crate::rpc) fn closed(
         &self,

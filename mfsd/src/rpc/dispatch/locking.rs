@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use mfs::clock;
 use mfs::types::op::{LockFamily, LockKind, Operation, Outcome, SetLock};
-use mfs::types::{DataVersion, Errno, FileKind, InodeNo, Leases, OpenId};
+use mfs::types::{DataVersion, Errno, FileKind, InodeNo, Leases};
 use mfs::wire::{Failure, features};
 
 use super::super::lock_waiters::Waiter;
@@ -20,24 +20,30 @@ use super::{Dispatch, Job};
 
 impl<T: Tree> Dispatch<T> {
     /// Who has locked a file that nobody else has open may lock it by himself from now on, and keep back what he writes.
-    fn leave_alone(self: &Arc<Self>, session: &Session<T>, open: OpenId) -> Option<Granted> {
+    fn leave_alone(self: &Arc<Self>, session: &Session<T>, lock: &SetLock) -> Option<Granted> {
         let remembers = session.remembers.load(Ordering::Acquire);
         if !remembers || !session.has(features::WRITE_BEHIND) || !self.settling.is_over() {
             return None;
         }
-        let open = session.opens.lock().find(open)?;
+        let open = session.opens.lock().find(lock.open)?;
         let (file, ino) = T::file_of(&open);
         let writes = T::opened_for(&open).0.writes() && !T::appends(&open);
-        if !writes
-            || self.is_used_past(session, file)
-            || !self.coherence.may_keep_back(ino, session.id)
-        {
+        if !writes || self.is_used_past(session, file) {
             return None;
         }
+        if !self.coherence.may_keep_back(ino, session.id) {
+            // He asks again soon. Else one ls(1) elsewhere would make each of his readings a message.
+            if lock.taking.reads_on {
+                self.coherence.make_way(ino, session.id);
+            }
+            return None;
+        }
+        // Under `mfs-only` no local process opens the file.
+        let needs_porter = lock.taking.reads_on && !session.has(features::DEFERS);
         let reading = self.coherence.begin_reading();
         let watched = self.tree.watch(&[(file, Some(FileKind::Regular))]);
         let attr = T::attr_of_open(&open).ok().filter(|_| T::covers(&watched, ino))?;
-        let guard = self.guard_writer(session, &open, DataVersion::of(&attr))?;
+        let guard = self.guard_writer(session, &open, DataVersion::of(&attr), needs_porter)?;
         self.notice();
         let wishes = [(ino, Leases::ATTRIBUTES), (ino, Leases::WRITE_BEHIND)];
         let granted = reading.grant_guarded(session.id, None, &wishes, Some(guard));
@@ -65,7 +71,7 @@ impl<T: Tree> Job<T> {
                 let freed = ino.filter(|_| answer.is_ok() && lock.kind != LockKind::Exclusive);
                 // Who takes a lock again after a restart waits for it, and does not look for a lease.
                 let may_go_on = answer.is_ok() && lock.family == LockFamily::Range && !lock.wait;
-                let alone = may_go_on.then(|| dispatch.leave_alone(&self.session, lock.open));
+                let alone = may_go_on.then(|| dispatch.leave_alone(&self.session, &lock));
                 let granted = alone.flatten().unwrap_or(Granted::NOTHING);
                 self.finish_with(answer, granted, Executed::Yes);
                 // A shared lock in place of an exclusive one lets others in, too.
