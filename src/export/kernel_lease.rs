@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -25,6 +25,8 @@ use super::sys::{self, FileLease};
 use super::tree::Tree;
 use super::watch::{MOST_PORTERS, Porter};
 use super::{Export, Pool, local_use};
+use crate::clock::since_boot;
+use crate::config::Local;
 use crate::sync::Mutex;
 use crate::types::{FileId, InodeNo};
 
@@ -37,6 +39,8 @@ pub(super) struct KernelLeases {
     /// Each keeps a descriptor open.
     budget: FdBudget,
     porters: FdBudget,
+    /// The half of them that may go to leases which were given without one.
+    writers_porters: FdBudget,
     told: OnceLock<Told>,
     /// Held from asking the kernel until it is known: who looks takes a lease and gives it back.
     setting: Mutex<()>,
@@ -52,11 +56,20 @@ struct Told {
 }
 
 /// A file on which there is a lease.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Leased {
     ino: InodeNo,
     /// Nobody else has it open at all.
-    alone: bool,
+    alone: Option<Box<Alone>>,
+}
+
+/// A lease for writing.
+#[derive(Debug)]
+struct Alone {
+    fd: Weak<OwnedFd>,
+    since: Duration,
+    /// Dropped after the lease is given back.
+    porter: Option<Porter>,
 }
 
 /// A lease of the kernel's own. Given back when it is dropped.
@@ -66,13 +79,14 @@ pub struct KernelLease {
     file: FileId,
     /// The description of an open that may have ended since. `None` once this is dropped.
     fd: Option<Arc<OwnedFd>>,
-    /// Dropped after the lease is given back.
-    porter: Option<Porter>,
     _slot: FdSlot,
 }
 
 /// For so many files that are being written there are leases left at least, if an eighth of all is enough for that.
 const FEWEST_WRITTEN: usize = 128;
+
+/// From when on a lease for writing is worth a porter. One that is not used ends after a second.
+const LASTING: Duration = Duration::from_secs(2);
 
 /// Blocks of 512 bytes from which on freeing them is left to another thread: 16 MiB.
 const MANY_BLOCKS: i64 = 32 << 10;
@@ -154,12 +168,30 @@ impl Export {
     /// Waits for a thread to start.
     pub fn lease_for_long(&self, open: &OpenFile) -> Option<KernelLease> {
         let leases = &self.tree.kernel_leases;
-        let (told, slot, ino) = (leases.told.get()?, leases.porters.take().ok()?, open.number());
-        let mut lease = self.lease_for_writing(open)?;
-        let wake = Arc::clone(&told.wake);
-        let porter = Porter::employ(open.as_fd()?, slot, told.longest, move || wake(&[ino]));
-        lease.porter = Some(porter.inspect_err(|error| tracing::debug!(%error, "no porter")).ok()?);
-        Some(lease)
+        let slot = leases.porters.take().ok()?;
+        let lease = self.lease_for_writing(open)?;
+        leases.give_porter(lease.fd.as_ref()?, open.number(), slot).then_some(lease)
+    }
+
+    /// Gives porters to the leases for writing that have lasted, as far as there are any: else a backup would never get a file that
+    /// is always written. To be called at intervals, with the time; waits for threads to start.
+    pub fn give_porters(&self, now: Duration) {
+        if self.local == Local::MfsOnly {
+            return;
+        }
+        let leases = &self.tree.kernel_leases;
+        let lasting = |leased: &Leased| {
+            let Alone { fd, since, porter } = leased.alone.as_deref()?;
+            let is_due = porter.is_none() && now.saturating_sub(*since) >= LASTING;
+            is_due.then(|| (Weak::clone(fd), leased.ino))
+        };
+        let files: Vec<_> = leases.files.lock().values().filter_map(lasting).collect();
+        for (fd, ino) in files {
+            let Ok(slot) = leases.writers_porters.take() else { return };
+            if fd.upgrade().is_some_and(|fd| !leases.give_porter(&fd, ino, slot)) {
+                return;
+            }
+        }
     }
 
     /// To be called under [`KernelLeases::setting`].
@@ -173,7 +205,9 @@ impl Export {
         let Body::File(fd) = &open.0.body else { return None };
         let slot = leases.budget.take().ok()?;
         // Before the lease: who waits for it from then on is found by its number.
-        let leased = Leased { ino: open.number(), alone: kind == FileLease::Write };
+        let alone =
+            || Box::new(Alone { fd: Arc::downgrade(fd), since: since_boot(), porter: None });
+        let leased = Leased { ino: open.number(), alone: (kind == FileLease::Write).then(alone) };
         match leases.files.lock().entry(fd.as_raw_fd()) {
             // To give one of two back would end both.
             Entry::Occupied(_) => return None,
@@ -186,7 +220,7 @@ impl Export {
         }
         let (tree, file) = (Arc::clone(&self.tree), open.file().clone());
         tree.opens.note(&file, fd);
-        Some((KernelLease { tree, file, fd: Some(Arc::clone(fd)), porter: None, _slot: slot }, fd))
+        Some((KernelLease { tree, file, fd: Some(Arc::clone(fd)), _slot: slot }, fd))
     }
 }
 
@@ -195,19 +229,36 @@ impl Export {
 impl KernelLeases {
     pub(super) fn new(budget: FdBudget) -> Self {
         let (porters, (told, setting, files)) = (budget.part(MOST_PORTERS), Default::default());
-        Self { budget, porters, told, setting, files }
+        let writers_porters = porters.part(MOST_PORTERS / 2);
+        Self { budget, porters, writers_porters, told, setting, files }
     }
 
     /// Looks at what the kernel counts of a file by these descriptors of it.
     pub(super) fn local_use(&self, own: &[Arc<OwnedFd>]) -> LocalUse {
         let _setting = self.setting.lock();
-        let leased = |fd: &Arc<OwnedFd>| self.files.lock().get(&fd.as_raw_fd()).copied();
+        let is_alone =
+            |fd: &Arc<OwnedFd>| Some(self.files.lock().get(&fd.as_raw_fd())?.alone.is_some());
         // To look would take a weaker lease.
-        if own.iter().filter_map(leased).any(|leased| leased.alone) {
+        if own.iter().any(|fd| is_alone(fd) == Some(true)) {
             return LocalUse::None;
         }
-        let is_leased = |fd: &Arc<OwnedFd>| leased(fd).is_some();
+        let is_leased = |fd: &Arc<OwnedFd>| is_alone(fd).is_some();
         local_use::of(own, is_leased)
+    }
+
+    /// Gives a porter to the lease for writing on this descriptor, if that is held still. `false`: there is none to be had.
+    fn give_porter(&self, fd: &OwnedFd, ino: InodeNo, slot: FdSlot) -> bool {
+        let Some(Told { wake, longest, .. }) = self.told.get() else { return false };
+        let wake = Arc::clone(wake);
+        let porter = Porter::employ(fd.as_fd(), slot, *longest, move || wake(&[ino]));
+        let Ok(porter) = porter.inspect_err(|error| tracing::debug!(%error, "no porter")) else {
+            return false;
+        };
+        if let Some(Leased { alone: Some(alone), .. }) = self.files.lock().get_mut(&fd.as_raw_fd())
+        {
+            alone.porter.get_or_insert(porter);
+        }
+        true
     }
 
     /// Half of its descriptors, if the kernel lets others wait for long enough.

@@ -156,7 +156,7 @@ metrics! {
     /// Files and directories that no local process changes before mounts have forgotten them (F_SETDELEG).
     SERVER_DELEGATIONS: Gauge = "mfs_server_delegations",
         Gauge, Count, Experimental, Daemon;
-    /// Files that a mount reads for long through an open for writing, and that local processes wait for even with O_NONBLOCK; 32 at most.
+    /// Files that a mount has long had for itself, and that local processes wait for even with O_NONBLOCK; 32 at most.
     SERVER_PORTERS: Gauge = "mfs_server_porters",
         Gauge, Count, Experimental, Daemon;
     /// Files that no local process opens for writing unnoticed, since mounts open and read them without a message.

@@ -89,6 +89,22 @@ fn it_keeps_nobody_out_who_does_not_wait() {
     }
 }
 
+/// The usual lease gets a porter, too, when it has lasted.
+#[test]
+fn nor_does_who_has_long_been_writing() {
+    let cluster = with_file(Setup::nodes(2));
+    let n2 = cluster.node(2);
+    let program = format!(
+        "{BEGIN}print('begun', flush=True)
+while not select.select([sys.stdin], [], [], 0.002)[0]: os.pwrite(f, b'new', 0)"
+    );
+    cluster.node(1).run_paused(&program, &[], || {
+        await_porter(n2);
+        assert_eq!(n2.run("dd if=/data/f iflag=nonblock bs=3 count=1"), "new");
+    });
+    eventually("no porter is left", LONG, || porters(n2) == 0);
+}
+
 /// Who waits for a reader whose node stands still is let in when the lease is over, and when mfsd is, with or without its caretaker.
 #[test]
 fn a_porter_holds_nobody_for_ever() {

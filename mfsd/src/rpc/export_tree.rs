@@ -237,6 +237,7 @@ impl Tree for ExportTree {
         // It opens and closes descriptors, which may block.
         let (export, ebb) = (self.export.clone(), Arc::clone(&self.ebb));
         self.pool.submit(move || {
+            export.give_porters(since_boot());
             let watched = export.watch_less(&*interest, WATCH_IDLE);
             m::SERVER_FILES_WATCHED.set(i64::try_from(watched).unwrap_or(i64::MAX));
             export.release_idle(MOUNT_IDLE);
