@@ -168,9 +168,15 @@ impl Export {
     /// Waits for a thread to start.
     pub fn lease_for_long(&self, open: &OpenFile) -> Option<KernelLease> {
         let leases = &self.tree.kernel_leases;
-        let slot = leases.porters.take().ok()?;
+        if self.tree.opens.all(open.file()).len() > 1 {
+            return None;
+        }
+        // First: between the two nobody is refused. Who waits for the porter has the file open, so that there is no lease.
+        let fd = open.as_fd()?;
+        let porter = leases.employ(fd, open.number(), leases.porters.take().ok()?)?;
         let lease = self.lease_for_writing(open)?;
-        leases.give_porter(lease.fd.as_ref()?, open.number(), slot).then_some(lease)
+        leases.post(fd, porter);
+        Some(lease)
     }
 
     /// Gives porters to the leases for writing that have lasted, as far as there are any: else a backup would never get a file that
@@ -188,9 +194,9 @@ impl Export {
         let files: Vec<_> = leases.files.lock().values().filter_map(lasting).collect();
         for (fd, ino) in files {
             let Ok(slot) = leases.writers_porters.take() else { return };
-            if fd.upgrade().is_some_and(|fd| !leases.give_porter(&fd, ino, slot)) {
-                return;
-            }
+            let Some(fd) = fd.upgrade() else { continue };
+            let Some(porter) = leases.employ(fd.as_fd(), ino, slot) else { return };
+            leases.post(fd.as_fd(), porter);
         }
     }
 
@@ -246,19 +252,20 @@ impl KernelLeases {
         local_use::of(own, is_leased)
     }
 
-    /// Gives a porter to the lease for writing on this descriptor, if that is held still. `false`: there is none to be had.
-    fn give_porter(&self, fd: &OwnedFd, ino: InodeNo, slot: FdSlot) -> bool {
-        let Some(Told { wake, longest, .. }) = self.told.get() else { return false };
+    /// A porter for the file of this descriptor, if one is to be had.
+    fn employ(&self, fd: BorrowedFd<'_>, ino: InodeNo, slot: FdSlot) -> Option<Porter> {
+        let Told { wake, longest, .. } = self.told.get()?;
         let wake = Arc::clone(wake);
-        let porter = Porter::employ(fd.as_fd(), slot, *longest, move || wake(&[ino]));
-        let Ok(porter) = porter.inspect_err(|error| tracing::debug!(%error, "no porter")) else {
-            return false;
-        };
+        let porter = Porter::employ(fd, slot, *longest, move || wake(&[ino]));
+        porter.inspect_err(|error| tracing::debug!(%error, "no porter")).ok()
+    }
+
+    /// Keeps it as long as the lease for writing on that descriptor, if that is held still.
+    fn post(&self, fd: BorrowedFd<'_>, porter: Porter) {
         if let Some(Leased { alone: Some(alone), .. }) = self.files.lock().get_mut(&fd.as_raw_fd())
         {
             alone.porter.get_or_insert(porter);
         }
-        true
     }
 
     /// Half of its descriptors, if the kernel lets others wait for long enough.

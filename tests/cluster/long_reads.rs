@@ -149,3 +149,46 @@ while not select.select([sys.stdin], [], [], 0.02)[0]: read()";
         eventually("as many as may be", LONG, || porters(n2) == 32 && n2.run(leases) == "32");
     });
 }
+
+/// It would have the file's attributes without a delegation.
+#[test]
+fn a_strict_home_leaves_the_file_neither_to_who_locks_it_nor_to_who_reads_on() {
+    let cluster = with_file(Setup::nodes(2));
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("echo >/data/other");
+    n2.configure("[export]\nlocal = \"strict\"");
+    // As those of before have settled by then, a lease could be given.
+    eventually("a new lock is taken", LONG, || {
+        n1.try_run("flock /mfs/n2/data/other true").status.success()
+    });
+    let leases = "grep \"LEASE.*WRITE.*:$(stat -c %i /data/f) \" /proc/locks";
+    for between in ["fcntl.lockf(f, fcntl.LOCK_SH)", "check(1)"] {
+        let program = format!(
+            "{BEGIN}for _ in range(100): {between}
+print('begun', flush=True)
+while not select.select([sys.stdin], [], [], 0.002)[0]: {between}"
+        );
+        // mfsd takes one for a moment to look who has a file open.
+        n1.run_paused(&program, &[], || {
+            let found = n2.run(&format!("for _ in $(seq 20); do {leases}; done | wc -l"));
+            assert!(found.parse::<u32>().expect("a number") < 10, "{between}: {found}");
+        });
+    }
+}
+
+/// A handler on that thread would use a descriptor that it does not have.
+#[test]
+fn a_porter_takes_no_signal() {
+    let cluster = with_file(Setup::nodes(2));
+    let n2 = cluster.node(2);
+    cluster.node(1).run_paused(&format!("{BEGIN}{READ_ON}"), &[], || {
+        let line = "awk '/^Name:/ {name = $2} name == \"mfs-porter\" && /^SigBlk:/ {print $2; exit}' /proc/$(pgrep -x mfsd)/task/*/status";
+        let mut blocked = String::new();
+        eventually("it is at its post", LONG, || {
+            blocked = if porters(n2) == 1 { n2.try_run(line).stdout } else { String::new() };
+            !blocked.is_empty()
+        });
+        let blocked = u64::from_str_radix(blocked.trim(), 16).expect("a mask");
+        assert_ne!(blocked & (1 << (libc::SIGTERM - 1)), 0);
+    });
+}

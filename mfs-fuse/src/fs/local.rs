@@ -395,7 +395,8 @@ impl Local {
         open: &op::Open,
         ino: InodeNo,
     ) -> Option<LocalOpen> {
-        // What another node has for itself may have a porter, which lets even this open wait.
+        // What another node has for itself may have a porter, which lets even this open wait: as it does, for a round trip,
+        // if that lease is granted just now.
         if self.is_among(self.look(), ino) || !self.export.open_at_once(caller, open, &*self.opens)
         {
             return None;

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use smallvec::SmallVec;
 
 use crate::export::mounts::proc_path;
-use crate::export::sys::KernelHandle;
+use crate::export::sys::{KernelHandle, hold_back};
 
 /// A file as an event names it: the `f_fsid` of its file system, and its handle.
 pub(super) type Fid = (u64, KernelHandle);
@@ -73,11 +73,14 @@ pub(super) fn ask_before_opens(path: &str) -> io::Result<OwnedFd> {
 }
 
 /// Gives the calling thread an empty table of descriptors of its own (close_range(2)). Only for a thread that never uses one of the
-/// process afterwards, and hands none of its own to another: the numbers mean other things.
+/// process afterwards, and hands none of its own to another: the numbers mean other things. So it takes no signal any more:
+/// handlers use descriptors.
 ///
 /// # Errors
 /// ENOMEM; the table is shared still.
 pub(super) fn leave_descriptors() -> io::Result<()> {
+    // Those between are the C library's own.
+    hold_back(&(1..32).chain(libc::SIGRTMIN()..=libc::SIGRTMAX()).collect::<Vec<_>>())?;
     // SAFETY: takes no pointers. Nothing is closed for other threads, and this one has no use for it, as the caller guarantees.
     let done =
         unsafe { libc::syscall(libc::SYS_close_range, 0, c_uint::MAX, libc::CLOSE_RANGE_UNSHARE) };

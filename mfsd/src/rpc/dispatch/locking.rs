@@ -25,6 +25,10 @@ impl<T: Tree> Dispatch<T> {
         if !remembers || !session.has(features::WRITE_BEHIND) || !self.settling.is_over() {
             return None;
         }
+        // There is no delegation of what is open for writing.
+        if self.tree.is_strict() {
+            return None;
+        }
         let open = session.opens.lock().find(lock.open)?;
         let (file, ino) = T::file_of(&open);
         let writes = T::opened_for(&open).0.writes() && !T::appends(&open);
