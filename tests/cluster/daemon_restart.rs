@@ -343,6 +343,31 @@ os.write(fd, b'2'); os.fsync(fd); print(os.pread(fd, 9, 0).decode())";
     assert_eq!(said, "12");
 }
 
+/// While an open waits for a permission of fanotify(7), as for a virus scanner's, no group that watches its file system can be closed.
+#[test]
+fn a_restart_does_not_wait_for_who_holds_an_open_back() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    // Of its own: other laboratories would wait, too.
+    n2.run("mount -t tmpfs own /data && echo text | tee /data/f >/data/scanned");
+    let scanner = "import ctypes, os, select, subprocess, sys
+libc = ctypes.CDLL(None)
+group = libc.fanotify_init(5, 0)
+assert libc.fanotify_mark(group, 1, ctypes.c_uint64(0x10000), -100, b'/data/scanned') == 0
+opener = subprocess.Popen(['cat', '/data/scanned'])
+select.select([group], [], [])
+print('begun', flush=True); sys.stdin.readline()
+os.close(group); opener.wait()";
+    let read = || n1.try_run("cat /mfs/n2/data/f").stdout == "text\n";
+    eventually("it is served, and so watched", Duration::from_secs(30), read);
+    n2.run_paused(scanner, &[], || {
+        n2.kill_daemon();
+        n2.start();
+        // It says so when it gives up on the caretaker.
+        n2.refused("grep 'may be lost' /run/mfs/mfsd.log");
+    });
+}
+
 /// Permissions are decided when a file is opened, not when it is taken again: a program that made its
 /// file read-only (or gave it away) while it writes it goes on. Another that asks now is refused.
 #[test]

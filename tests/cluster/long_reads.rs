@@ -8,6 +8,8 @@ use mfs_tests::{Cluster, Node, Setup, eventually};
 const LONG: Duration = Duration::from_secs(60);
 
 /// Each page of the file has its number.
+const MAKE: &str = "printf '%4096d' $(seq 0 1999) >/data/f";
+
 const BEGIN: &str = "import fcntl, os, select, sys, time
 f = os.open('/mfs/n2/data/f', os.O_RDWR)
 def check(page): assert int(os.pread(f, 4096, page * 4096)) == page
@@ -22,7 +24,7 @@ print(os.pread(f, 3, 0).decode())";
 
 fn with_file(setup: Setup) -> Cluster {
     let cluster = setup.up();
-    cluster.node(2).run("printf '%4096d' $(seq 0 1999) >/data/f");
+    cluster.node(2).run(MAKE);
     cluster
 }
 
@@ -109,8 +111,11 @@ while not select.select([sys.stdin], [], [], 0.002)[0]: os.pwrite(f, b'new', 0)"
 #[test]
 fn a_porter_holds_nobody_for_ever() {
     for killed in [None, Some("mfsd"), Some("'mfsd|mfs-caretaker'")] {
-        let cluster = with_file(Setup::nodes(2).mounted("dfsa=1,hard"));
+        let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
         let (n1, n2) = (cluster.node(1), cluster.node(2));
+        // Of its own: while somebody waits for a porter, other laboratories that watch the file system could not end.
+        n2.run(&format!("mount -t tmpfs own /data && {MAKE}"));
+        eventually("it is served", LONG, || n1.try_run("test -f /mfs/n2/data/f").status.success());
         n1.run_paused(&format!("{BEGIN}{READ_ON}"), &[], || {
             await_porter(n2);
             n1.stop();

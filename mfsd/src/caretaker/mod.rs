@@ -4,7 +4,7 @@
 //! process that ends are closed by the kernel. The files of peers would end with a restart of mfsd, and with them
 //! every temporary file that a program has removed at once. So the caretaker shares mfsd's table of descriptors
 //! (clone(2), CLONE_FILES): it needs no word of any open, and what mfsd had open when it ended, however it ended, is
-//! there still. It closes all but the files of peers at once, and hands these to the next mfsd, which waits for it.
+//! there still. It closes nearly all but the files of peers at once, and hands these to the next mfsd, which waits for it.
 //! If there are none, or nobody has come for them, it ends. Those that have a name are there without it, too, unless
 //! they lose it meanwhile: it lets go of them sooner, so that their file systems can be unmounted.
 //!
@@ -146,7 +146,7 @@ impl Caretaker {
         // At once: a local process need not wait for files that are not leased.
         let versions: HashMap<_, _> = opens.iter().filter_map(version).collect();
         // Connections first: peers wait to hear that mfsd is gone.
-        drop(others);
+        let groups: Vec<_> = others.into_iter().filter(is_group).collect();
         // Without that there may be a conflict copy that is not needed.
         let [runtime, ..] = &own;
         let _ =
@@ -164,6 +164,9 @@ impl Caretaker {
             hand_over(&files, &listener.accept()?.0)?;
             failpoint::reach(Point::HandedOver, || "");
         }
+        drop((listener, files));
+        // Last: that waits while anybody's open on a watched file system does for a permission, as for a virus scanner's.
+        drop(groups);
         removed
     }
 
@@ -220,6 +223,11 @@ fn close(opens: Vec<OwnedFd>) -> io::Result<Vec<OwnedFd>> {
 fn is_file(fd: &OwnedFd) -> bool {
     rustix::fs::fstat(fd)
         .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile)
+}
+
+/// Whether it is a group of fanotify(7).
+fn is_group(fd: &OwnedFd) -> bool {
+    fs::read_link(link(fd)).is_ok_and(|path| path == Path::new("anon_inode:[fanotify]"))
 }
 
 fn is_removed(fd: &OwnedFd) -> bool {
