@@ -4,16 +4,17 @@
 /// After so many in a row it is his habit.
 const IN_VAIN: u32 = 4;
 
-/// Then one in so many is made later all the same: he may have changed it.
+/// Then one in as many as there were is made later all the same, and one in so many at least. He may have changed it, as git(1) does
+/// when it is through with its settings.
 const TRIED: u32 = 64;
 
 /// That of the thread whose file was made last.
 #[derive(Debug, Default)]
 pub(super) struct Habit {
     thread: u32,
-    /// How many were made later in vain, in a row.
+    /// How many were or would have been made later in vain, in a row.
     in_vain: u32,
-    /// How many were not since.
+    /// How many were not made later since.
     passed: u32,
 }
 
@@ -25,14 +26,14 @@ impl Habit {
         if thread != self.thread || self.in_vain < IN_VAIN {
             return true;
         }
-        self.passed = (self.passed + 1) % TRIED;
-        self.passed == 0
+        self.passed = self.passed % self.in_vain + 1;
+        self.passed == self.in_vain
     }
 
     /// Such a file goes home; `is_empty`: with nothing of what was done to it.
     pub(super) fn note(&mut self, thread: u32, is_empty: bool) {
-        let before = if thread == self.thread { self.in_vain } else { 0 };
-        let in_vain = if is_empty { IN_VAIN.min(before + 1) } else { 0 };
+        let before = if thread == self.thread { self.in_vain + self.passed.max(1) } else { 1 };
+        let in_vain = if is_empty { TRIED.min(before) } else { 0 };
         *self = Self { thread, in_vain, passed: 0 };
     }
 }
@@ -55,8 +56,10 @@ mod tests {
     #[test]
     fn few_are_made_later_in_vain_and_all_again_when_that_is_of_use() {
         let mut habit = Habit::default();
-        assert_eq!(deferred(&mut habit, 1, true), 19);
+        assert_eq!(deferred(&mut habit, 1, true), 22);
         assert!(habit.defers(2), "another thread has its own");
         assert!(deferred(&mut habit, 1, false) > 1_000 - TRIED as usize);
+        (0..5).for_each(|_| habit.note(1, true));
+        assert_eq!(deferred(&mut habit, 1, false), 996, "a short habit is soon over");
     }
 }
