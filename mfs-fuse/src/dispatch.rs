@@ -153,13 +153,7 @@ impl fuser::Filesystem for Port {
     }
 
     fn rmdir(&self, r: &fuser::Request, parent: INodeNo, name: &OsStr, reply: fuser::ReplyEmpty) {
-        let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
-        self.answer_itself(
-            self.fs.may_change_directly(parent),
-            "rmdir",
-            reply,
-            move |fs| async move { fs.rmdir(&Request::of(asker), parent, name?).await },
-        );
+        self.remove_directory((asker(r), ino(parent)), fs::name(name), reply);
     }
 
     fn symlink(

@@ -413,6 +413,27 @@ impl Port {
         );
     }
 
+    /// The same of a directory.
+    pub(crate) fn remove_directory(
+        &self,
+        (asker, parent): (Asker, InodeNo),
+        name: Result<FileName, Errno>,
+        reply: impl Reply<()>,
+    ) {
+        let removed = name.as_ref().ok();
+        if let Some(work) = removed.and_then(|name| self.fs.rmdir_later(asker, parent, name)) {
+            self.fs.has_removed_in(parent);
+            Self::answer_known("rmdir", reply, Ok(()));
+            return self.begin(work);
+        }
+        self.answer_itself(
+            self.fs.may_change_directly(parent),
+            "rmdir",
+            reply,
+            move |fs| async move { fs.rmdir(&Request::of(asker), parent, name?).await },
+        );
+    }
+
     /// Opens a file, at once if its home need not know.
     pub(crate) fn open_file(
         &self,

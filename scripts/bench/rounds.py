@@ -123,6 +123,18 @@ def changes(directory, inputs):
     yield "rm -r of those", timed(["rm", "-r", top])
 
 
+def clears(directory, inputs):
+    """The directory above is synced within the time: its home may remove things later."""
+    top = f"{directory}/top"
+    for row, command, is_cold in [("rm -r of a small source tree, client cold", "rm -r", True), ("the same, remembered", "rm -r", False),
+                                  ("shutil.rmtree of it, client cold", f"{sys.executable} -c 'import shutil, sys; shutil.rmtree(sys.argv[1])'", True)]:
+        run(f"mkdir {top} && tar xf {inputs}/tree-small.tar -C {top}")
+        cool(directory)
+        if not is_cold:
+            run(f"du -s {top} && sleep 3")
+        yield row, timed(f"{command} {top} && sync {directory}")
+
+
 def walk(directory, inputs):
     if not os.listdir(directory):
         run(f"tar xf {inputs}/tree-small.tar -C {directory}")
@@ -649,7 +661,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced, "in-place": in_place}
+    "replaced": replaced, "in-place": in_place, "clears": clears}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

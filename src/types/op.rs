@@ -249,6 +249,8 @@ operations! {
         name: FileName,
         /// What the client takes the name for, if it knows and uses nothing of that until it is answered.
         known: Vec<FileId>,
+        /// A program was answered before this was sent: EIO if the name is not that of the known directory.
+        late: bool,
     } -> Done(());
 
     /// Renames as one step. Class: global among directories. Not to be repeated.

@@ -163,6 +163,8 @@ pub mod features {
     pub const REOPENS: u64 = 1 << 23;
     /// The server heeds `reads_on` of a lock.
     pub const PORTERS: u64 = 1 << 24;
+    /// The server heeds `late` of a directory's removal, and lets that go before those who wait for its client's leases.
+    pub const CLEARS: u64 = 1 << 25;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -182,7 +184,8 @@ pub mod features {
         | ACCESSES
         | RETURNS
         | READS_AHEAD
-        | PORTERS;
+        | PORTERS
+        | CLEARS;
 }
 
 // === impl Versions ===

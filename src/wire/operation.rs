@@ -93,6 +93,7 @@ impl From<Operation> for Body {
                 parent: raw_file(&o.parent),
                 name: raw_name(&o.name),
                 known: o.known.iter().map(raw_file).collect(),
+                late: o.late,
             }),
             Operation::Rename(o) => Self::Rename(v1::Rename {
                 parent: raw_file(&o.parent),
@@ -292,6 +293,7 @@ impl TryFrom<Body> for Operation {
                 parent: field::file("remove_dir.parent", &o.parent)?,
                 name: field::name("remove_dir.name", o.name)?,
                 known: decode_known("remove_dir.known", &o.known)?,
+                late: o.late,
             }
             .into(),
             Body::Rename(o) => op::Rename {

@@ -2,12 +2,12 @@
 
 usage: made_later.py DIRECTORY SEED STEPS
 """
-import errno, hashlib, os, random, sys
+import errno, hashlib, os, random, shutil, sys
 
 os.mkdir(sys.argv[1])
 os.chdir(sys.argv[1])
 random.seed(int(sys.argv[2]))
-directories, opens = [], []
+directories, opens, numbers = [], [], iter(range(sys.maxsize))
 
 
 def name():
@@ -19,8 +19,16 @@ def described(found):
 
 
 def directory():
-    directories.append(str(len(directories)))
+    directories.append(os.path.join(random.choice(["", *directories[-2:]]), str(next(numbers))))
     os.mkdir(directories[-1])
+
+
+def clear():
+    """Of the last directories but never the first, with all that is in it or only if it is empty."""
+    place = random.choice(directories[1:][-3:])
+    random.choice([shutil.rmtree, shutil.rmtree, os.rmdir])(place)
+    directories[:] = [other for other in directories if not f"{other}/".startswith(f"{place}/")]
+    return os.path.lexists(place), os.stat(os.path.dirname(place) or ".").st_nlink
 
 
 def create():
@@ -78,14 +86,14 @@ def listing():
 
 
 directory()
-steps = {create: 30, write: 6, change: 6, close: 12, remove: 12, stat: 5, read: 4, directory: 2, look: 2, move: 2, link: 1, listing: 1}
+steps = {create: 30, write: 6, change: 6, close: 12, remove: 12, stat: 5, read: 4, directory: 5, clear: 2, look: 2, move: 2, link: 1, listing: 1}
 for step in random.choices(list(steps), list(steps.values()), k=int(sys.argv[3])):
     try:
         print(step.__name__, step())
     except OSError as error:
         print(step.__name__, errno.errorcode[error.errno])
     except IndexError:
-        pass  # nothing is open
+        pass  # nothing is open, or there is one directory
 for place in directories:
     for path in sorted(f"{place}/{entry}" for entry in os.listdir(place)):
-        print(path, described(os.stat(path)), content(path))
+        print(path, path in directories or (described(os.stat(path)), content(path)))

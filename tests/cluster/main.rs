@@ -48,6 +48,7 @@ mod shortcuts;
 mod slow_disk;
 mod slow_node;
 mod stopped;
+mod trees_later;
 mod two_places;
 mod unpassed;
 mod unwritten;

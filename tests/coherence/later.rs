@@ -14,6 +14,7 @@ cases! {
         a_new_file_gets_what_its_directory_and_its_maker_say,
         what_both_make_is_made_once,
         a_removed_file_is_gone_for_whoever_looks,
+        a_removed_directory_is_gone_for_whoever_looks,
         a_name_that_another_kernel_knows_is_gone_at_once,
         a_directory_has_its_new_time_at_once,
         who_syncs_a_directory_syncs_what_others_have_made_there,
@@ -154,6 +155,32 @@ fn a_removed_file_is_gone_for_whoever_looks(two: &Two<'_>) {
     }
     assert_eq!(two.b.pread(held, 3, 0).unwrap(), b"f50", "it is open");
     two.b.rmdir("d").unwrap();
+}
+
+/// Also for who stands in it, and has had it open from before.
+fn a_removed_directory_is_gone_for_whoever_looks(two: &Two<'_>) {
+    for look in 0..16 {
+        let (remover, other) = if look < 8 { (&two.a, &two.b) } else { (&two.b, &two.a) };
+        let [top, outer, inner, file] =
+            ["", "/o", "/o/i", "/o/i/f"].map(|rest| format!("d{look}{rest}"));
+        [&top, &outer, &inner].into_iter().for_each(|name| remover.mkdir(name).unwrap());
+        let held = (look % 8 == 7).then(|| other.open(&inner, O_RDONLY).unwrap());
+        remover.put(&file, b"text").unwrap();
+        [&top, &outer, &inner].into_iter().for_each(|name| drop(remover.list(name).unwrap()));
+        remover.unlink(&file).unwrap();
+        remover.rmdir(&inner).unwrap();
+        remover.rmdir(&outer).unwrap();
+        match look % 8 {
+            0 => assert_eq!(other.stat(&inner).map(drop), Err(Errno::NOENT)),
+            1 => assert_eq!(other.list(&top), Ok(Vec::new())),
+            2 => assert_eq!(other.stat(&top).unwrap().links, 2),
+            3 => assert_eq!(remover.stat(&top).unwrap().links, 2),
+            4 => other.mkdir(&outer).unwrap(),
+            5 => remover.mkdir(&outer).unwrap(),
+            6 => other.rmdir(&top).unwrap(),
+            _ => assert_eq!(other.fstat(held.unwrap()).unwrap().links, 0),
+        }
+    }
 }
 
 fn a_name_that_another_kernel_knows_is_gone_at_once(two: &Two<'_>) {

@@ -195,7 +195,7 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
         }
         Op::RemoveDir(at) => {
             let (parent, name) = parent(at)?;
-            lab.call(caller, RemoveDir { parent, name, known: Vec::new() }).map(done)
+            lab.call(caller, RemoveDir { parent, name, known: Vec::new(), late: false }).map(done)
         }
         Op::Rename(from, to, flags) => {
             let ((old, name), (new_parent, new_name)) = (parent(from)?, parent(to)?);

@@ -169,7 +169,8 @@ fn the_state_directory_cannot_be_moved_removed_or_replaced() {
         assert_eq!(rename("state", "seen", flags), Err(Errno::NoEnt));
         assert_eq!(rename("plain", "state", flags), Err(Errno::Access));
     }
-    let remove = RemoveDir { parent: root.clone(), name: name("state"), known: Vec::new() };
+    let remove =
+        RemoveDir { parent: root.clone(), name: name("state"), known: Vec::new(), late: false };
     assert_eq!(lab.call(&caller, remove), Err(Errno::NoEnt));
     let unlink = Unlink {
         parent: root.clone(),

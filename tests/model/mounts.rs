@@ -94,7 +94,7 @@ fn views_of_the_kernel_are_empty_directories() {
         assert_eq!(check(AccessMode::WRITE), Err(Errno::RoFs));
         assert!(lab.call(&caller, StatFsOf { file: found.file.clone() }).is_ok());
         let (parent, name) = (lab.root(), name("proc"));
-        let removed = mfs::types::op::RemoveDir { parent, name, known: Vec::new() };
+        let removed = mfs::types::op::RemoveDir { parent, name, known: Vec::new(), late: false };
         assert_eq!(lab.call(&caller, removed), Err(Errno::Busy));
         assert_eq!(lab.names(&lab.root()), ["proc"]);
     });

@@ -200,6 +200,11 @@ impl Missed {
         self.count(FIRST / 2)
     }
 
+    /// The same by who has the directory open, and so is likely to clear it.
+    pub(super) const fn add_clearing(&mut self, _: Duration) -> Option<u32> {
+        self.count(FIRST)
+    }
+
     /// It was listed to its end.
     pub(super) const fn note_listed(&mut self, now: Duration) {
         self.listed = Some(now);

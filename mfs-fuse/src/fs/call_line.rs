@@ -1,4 +1,4 @@
-//! What a line of `/proc/TID/syscall` says. `compat` must know each call that this file names.
+//! What a line of `/proc/TID/syscall` says, and `/proc/TID/stack`. `compat` must know each call that this file names.
 
 /// setxattrat to removexattrat.
 const FIRST_XATTRAT: i64 = 463;
@@ -91,9 +91,27 @@ pub(super) fn is_of_worker(line: &str) -> bool {
     line.split_whitespace().next_back() == Some("0x0")
 }
 
+/// Whether the innermost operation of FUSE in a stack, with lines as `[<0>] fuse_permission+0x2a1/0x3e0 [fuse]`, is a check of permissions.
+pub(super) fn checks_permissions(stack: &str) -> bool {
+    let mut functions = stack.lines().filter_map(|line| line.split([' ', '+', '.']).nth(1));
+    functions.find(|name| matches!(*name, "fuse_permission" | "fuse_getattr"))
+        == Some("fuse_permission")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_check_of_permissions_is_told_from_a_look() {
+        let stack = |name| {
+            format!("[<0>] fuse_do_getattr+0xe1/0x200\n[<0>] {name}\n[<0>] vfs_statx+0x8a/0x160\n")
+        };
+        assert!(checks_permissions(&stack("fuse_permission+0x2a1/0x3e0")));
+        assert!(checks_permissions(&stack("fuse_permission.cold+0x2/0x30 [fuse]")));
+        assert!(!checks_permissions(&stack("fuse_getattr+0x4a/0xc0")));
+        assert!(!checks_permissions(&stack("0xffffffff81234567")) && !checks_permissions(""));
+    }
 
     #[test]
     fn a_system_call_is_read_with_its_command() {

@@ -5,7 +5,9 @@ use std::{fs, thread};
 
 use mfs::types::op::{LockFamily, LockHolder};
 
-use super::call_line::{is_of_worker, names_a_path, opens_what_is_there, system_call};
+use super::call_line::{
+    checks_permissions, is_of_worker, names_a_path, opens_what_is_there, system_call,
+};
 use super::compat;
 use super::process::Asker;
 use super::statuses::Statuses;
@@ -118,6 +120,15 @@ impl Asker {
     /// Whether the thread is to be told attributes. `true` also where that cannot be read.
     pub fn may_look(self) -> bool {
         self.own_call().is_none_or(|call| LOOKS.contains(&call))
+    }
+
+    /// Whether the kernel is only checking the thread's permissions (fs/fuse/dir.c, `fuse_permission`), as in each directory of a path:
+    /// nothing else tells a stat(2) through a directory from one of it. `false` also where its stack cannot be read (proc_pid_stack(5)).
+    /// To be called when it was seen to sleep.
+    pub fn is_checked(self) -> bool {
+        static STACKS: Statuses = Statuses::new("stack");
+        let stack = (self.tid != 0).then(|| STACKS.read(self.tid)).flatten();
+        stack.is_some_and(|stack| checks_permissions(&String::from_utf8_lossy(&stack)))
     }
 
     /// The number of its system call; `None` if it cannot be read, or the thread works for io_uring(7).

@@ -11,8 +11,8 @@ use mfs::wire::features;
 use tokio::sync::oneshot;
 
 use super::ahead::Missed;
-use super::backing::Backing;
-use super::cache::{Collecting, Reached};
+use super::backing::{Backing, Origin};
+use super::cache::{Collecting, NodeCache, Reached};
 use super::handle_map::{
     Coming, Detail, Fetched, Fh, Handle, Listed, OpenFile, Opener, Stretch, SyntheticEntry,
 };
@@ -202,9 +202,7 @@ impl MountedFs {
         if !is_possible || here.attr.as_ref()?.size > SMALL_DIRECTORY {
             return None;
         }
-        let call =
-            op::ReadDir { attributes: detail == Detail::Attributes, ..whole(here.file.clone()) };
-        let stretch = self.ask_to_list(open, asker, call).await;
+        let stretch = self.ask_to_list(open, asker, whole(here.file.clone(), detail)).await;
         let is_all =
             stretch.1.result.as_ref().map_or_else(|errno| is_away(*errno), |listing| listing.end);
         is_all.then_some(stretch)
@@ -357,10 +355,25 @@ impl Page {
     }
 }
 
-/// The request for all of a small directory that is not open, with attributes.
-pub(super) fn whole(directory: FileId) -> op::ReadDir {
+/// The request for all of a small directory that is not open.
+fn whole(directory: FileId, detail: Detail) -> op::ReadDir {
     let (directory, limit) = (op::Directory::File(directory), 2 * LISTING_STRETCH);
-    op::ReadDir { directory, cookie: 0, limit, attributes: true }
+    op::ReadDir { directory, cookie: 0, limit, attributes: detail == Detail::Attributes }
+}
+
+/// Lists such a directory, only to remember it. Without effect if it fails: then who wants it asks for it.
+pub(super) async fn list_whole(
+    cache: &NodeCache,
+    (backing, origin): (&Backing, &Origin<'_>),
+    directory: Reached<'_>,
+    detail: Detail,
+) {
+    let stamp = cache.stamp();
+    let answer = backing.call_leased(origin, whole(directory.file.clone(), detail)).await;
+    let Ok(listing) = &answer.result else { return };
+    let (now, from_start) = (since_boot(), &mut Some(Collecting::default()));
+    cache.note_listing(now, stamp, directory, listing, answer.leases, from_start);
+    answer.changed.iter().for_each(|attr| cache.note_changed(now, stamp, attr));
 }
 
 /// `.` and `..` as far as they come at or after this offset; they are the offsets 1 and 2.

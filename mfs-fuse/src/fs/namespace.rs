@@ -176,14 +176,19 @@ impl MountedFs {
         Ok(self.trust_made((parent, &name), place.node, (home, linked.is_none()), attr))
     }
 
+    /// Removes a name. The number of its file at the node, if that was known.
     async fn remove<C: Call<Output = ()>>(
         self: &Arc<Self>,
         request: &Request,
         place: &Place,
         (parent, name): (InodeNo, &FileName),
         remove: impl FnOnce(&Changing) -> C,
-    ) -> Result<(), Errno> {
+    ) -> Result<Option<InodeNo>, Errno> {
         let cache = self.cache.node(place.node);
+        if cache.defers(since_boot(), request.asker.uid) {
+            // This would cross the lease that is on its way, and void it.
+            self.waits_for_listing(request.asker, place).await;
+        }
         let removed = cache.file_of(place.home, name);
         if let Some((_, file)) = &removed {
             self.settle_later(request.asker, (place.node, *file)).await?;
@@ -205,7 +210,9 @@ impl MountedFs {
             self.has_moved_name(&cache, file, &at, None).await;
         }
         self.touch_root(request, place);
-        Ok(())
+        self.has_removed_in(parent);
+        self.lease_for_removals(request, parent, place).await;
+        Ok(removed)
     }
 
     /// The directory in which a change is to be made. The top and `magic` are the mount's own: EPERM.
@@ -335,14 +342,7 @@ impl MountedFs {
                 linked,
             }
         };
-        self.remove(request, &place, (parent, &name), unlink).await?;
-        self.has_removed_in(parent);
-        let (now, uid) = (since_boot(), request.asker.uid);
-        if cache.defers(now, uid) && !cache.removes_later(now, uid, place.reached()) {
-            // With a listing comes the lease to remove the others later. Who has it and was too fast waits for this one alone.
-            self.list_ahead(request, parent, &place, Missed::add_removal).await;
-        }
-        Ok(())
+        self.remove(request, &place, (parent, &name), unlink).await.map(drop)
     }
 
     /// Removes an empty directory.
@@ -358,9 +358,10 @@ impl MountedFs {
             parent: directory,
             name: removed,
             known: change.known(),
+            late: false,
         };
-        self.remove(request, &place, (parent, &name), remove).await?;
-        self.has_removed_in(parent);
+        let removed = self.remove(request, &place, (parent, &name), remove).await?;
+        self.clear_on(&request.caller, parent, removed);
         Ok(())
     }
 

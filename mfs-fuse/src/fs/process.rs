@@ -3,7 +3,7 @@
 //! Nothing is read after the reply: the kernel holds the asking thread in its system call until then, so what its files say cannot
 //! belong to another process of the same number. Nothing that gives rights is kept for the next request (`Lasting`).
 //!
-//! For READ, WRITE and FLUSH only `status` may be read. `stat`, `syscall` and `ns` can take the lock under which execve(2) closes
+//! For READ, WRITE and FLUSH only `status` may be read. `stat`, `syscall`, `stack` and `ns` can take the lock under which execve(2) closes
 //! files (fs/exec.c, `exec_update_lock`), and `cmdline` that under which mmap(2) waits for pages.
 
 use std::fs;

@@ -218,7 +218,7 @@ impl Mount {
             linked: false,
         };
         self.call(unlink).await.map_err(|e| ("unlink", e))?;
-        self.call(RemoveDir { parent, name: dir, known: Vec::new() })
+        self.call(RemoveDir { parent, name: dir, known: Vec::new(), late: false })
             .await
             .map_err(|e| ("rmdir", e))
     }

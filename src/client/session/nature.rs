@@ -66,6 +66,7 @@ impl Class {
             Operation::Open(open) if open.flags.contains(OpenFlags::LEASED) => Self::Telling,
             Operation::Create(create) if create.contents.is_some() => Self::Deferred,
             Operation::Unlink(unlink) if unlink.seen.is_some() => Self::Deferred,
+            Operation::RemoveDir(remove) if remove.late => Self::Deferred,
             Operation::GetAttr(get) if get.open.is_some() => Self::OpenAttr,
             // F_SETLKW and flock(2) say that they would wait for this, too.
             Operation::SetLock(SetLock { kind: LockKind::Unlock, .. }) => Self::Control,

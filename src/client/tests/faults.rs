@@ -60,7 +60,8 @@ fn every_operation() -> Vec<Operation> {
             linked: false,
         }
         .into(),
-        RemoveDir { parent: parent.clone(), name: name.clone(), known: Vec::new() }.into(),
+        RemoveDir { parent: parent.clone(), name: name.clone(), known: Vec::new(), late: false }
+            .into(),
         Rename {
             parent: parent.clone(),
             name: name.clone(),

@@ -206,12 +206,12 @@ impl Grantor {
     /// How many change names in a directory before this change.
     fn turn_of(&self, change: &Change, ino: InodeNo) -> usize {
         let Some(file) = self.files.get(&ino) else { return 0 };
-        // In one directory alone: going first in one of two it could wait in the other for whom it has overtaken.
+        // In all of its directories or in none: going first in one of two it could wait in the other for whom it has overtaken.
         let is_owed = |change: &Change| {
-            let directories =
+            let keeps_back = |session, ino| self.held(session, ino).contains(Leases::WRITE_BEHIND);
+            let mut directories =
                 change.announced.iter().filter(|(_, leases)| leases.contains(Leases::DIRECTORY));
-            let keeps_back = |session| self.held(session, ino).contains(Leases::WRITE_BEHIND);
-            directories.count() == 1 && change.session.is_some_and(keeps_back)
+            change.session.is_some_and(|own| directories.all(|(ino, _)| keeps_back(own, *ino)))
         };
         let waits = |other: &ChangeId| {
             let other = self.changes.get(other).filter(|other| other.phase == Phase::Waiting);

@@ -272,6 +272,21 @@ fn who_has_announced_a_change_is_asked_for_what_he_keeps_back_only_if_that_is_na
 }
 
 #[test]
+fn who_keeps_back_names_in_all_directories_of_a_change_goes_before_those_who_wait_for_him() {
+    let mut grantor = grantor(None);
+    assert!([1, 2].iter().all(|directory| grant(&mut grantor, 0, 1, (ino(*directory), D | B))));
+    for (id, directory) in [(7, 1), (8, 2)] {
+        let asked = grantor.step(at(0), change(id, 2, &[(ino(directory), D)]));
+        assert!(matches!(asked[..], [Action::Recall(..)]));
+    }
+    assert_eq!(grantor.step(at(0), change(9, 1, &[(ino(1), D), (ino(3), D)])), []);
+    assert_eq!(
+        grantor.step(at(0), change(10, 1, &[(ino(1), D), (ino(2), D)])),
+        [Action::Admit(10)]
+    );
+}
+
+#[test]
 fn when_anything_may_have_changed_all_is_asked_for() {
     let mut grantor = grantor(None);
     assert!(grant(&mut grantor, 0, 1, (ino(1), A)) && grant(&mut grantor, 0, 1, (ino(2), D)));

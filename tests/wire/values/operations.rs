@@ -44,8 +44,13 @@ fn namespace() -> impl Strategy<Value = Operation> {
                 Unlink { parent, name, known, returns, seen, linked }.into()
             }
         ),
-        (at(), known())
-            .prop_map(|((parent, name), known)| RemoveDir { parent, name, known }.into()),
+        (at(), known(), any::<bool>()).prop_map(|((parent, name), known, late)| RemoveDir {
+            parent,
+            name,
+            known,
+            late
+        }
+        .into()),
         (at(), at(), rename_flags(), known(), any::<bool>()).prop_map(
             |((parent, name), (new_parent, new_name), flags, known, returns)| {
                 Rename { parent, name, new_parent, new_name, flags, known, returns }.into()

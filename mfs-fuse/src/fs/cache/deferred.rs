@@ -177,6 +177,15 @@ impl NodeCache {
         self.kept_names(now, uid, at) == Some(true)
     }
 
+    /// Or before the directory itself is, as far as that is concerned: it is empty when all is done that was answered.
+    pub(in crate::fs) fn is_cleared(&self, now: Duration, uid: u32, at: Reached<'_>) -> bool {
+        self.has(features::CLEARS)
+            && self.removes_later(now, uid, at)
+            && self.known(now, (at.home, Leases::DIRECTORY), |memory| {
+                memory.look_into(at.home, |known, _| known.is_empty())
+            }) == Some(true)
+    }
+
     /// Attributes of such a directory that are good for one check of permissions; its times and its size may be others by now.
     pub(in crate::fs) fn kept_permissions(
         &self,

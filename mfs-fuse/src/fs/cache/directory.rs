@@ -141,6 +141,11 @@ impl Directory {
         })
     }
 
+    /// Whether it is known to have no names.
+    pub(super) fn is_empty(&self) -> bool {
+        self.is_complete && self.names.is_empty()
+    }
+
     /// Whether a name is known with the attributes of its file.
     pub(super) fn describes(&self, name: &FileName, tenures: Tenures<'_>) -> bool {
         matches!(self.name(name, tenures), Some(Name::File(_, ino)) if tenures(ino).is_some())
@@ -201,9 +206,10 @@ impl Directory {
         let whole = whole.map(|listing| Thinned { listing, removed: Vec::new() });
         let before = whole.or(self.thinned.take());
         if found == Name::Absent && self.is_complete {
+            // One that was made later comes twice: when it is answered, and when it is done.
             let removed = self.names.remove_entry(name);
-            self.thinned = before.zip(removed).map(|(mut thinned, (name, _))| {
-                thinned.removed.push(name);
+            self.thinned = before.map(|mut thinned| {
+                thinned.removed.extend(removed.map(|(name, _)| name));
                 thinned
             });
         } else {

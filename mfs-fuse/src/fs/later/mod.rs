@@ -4,16 +4,18 @@
 //! nobody else remembers anything: who looks there asks the home, and the home asks this mount, which returns its lease
 //! when all is done. So everybody sees what was answered.
 //!
-//! A removal is ready at once (`removal`). A new file waits for its bytes and its closing (`unmade`), and goes with them by one
+//! A removal is ready at once, that of a directory when those in it are done (`removal`); who removes a tree has its leases fetched
+//! ahead (`clearing`). A new file waits for its bytes and its closing (`unmade`), and goes with them by one
 //! message (`making`). What is ready leaves with others (`batch`). Changes of different names are under way beside one another;
 //! whatever else concerns their directory, their name or their file has them sent, and waits until they are done.
 //!
 //! What could not be done is told by the next fsync(2) of its directory, and logged. Programs then wait for that home for a
 //! while, and so hear of the next refusal themselves.
 //!
-//! Lock order: `Later::changes` and `Later::habit` are leaves.
+//! Lock order: `Later::changes`, `Later::habit` and `Later::clearing` are leaves.
 
 mod batch;
+mod clearing;
 mod habit;
 mod making;
 mod removal;
@@ -31,6 +33,7 @@ use mfs::types::{Attr, Errno, FileName, InodeNo, Leases, NodeId};
 use tokio::sync::{Notify, watch};
 
 use self::batch::Batch;
+use self::clearing::Clearing;
 use self::habit::Habit;
 pub(super) use self::unmade::UnmadeFiles;
 use super::MountedFs;
@@ -51,6 +54,7 @@ pub struct Later {
     count: AtomicUsize,
     batch: Batch,
     habit: Mutex<Habit>,
+    clearing: Mutex<Clearing>,
 }
 
 /// One change of a name.
@@ -118,6 +122,11 @@ impl Later {
         self.hurry(|change| {
             change.directory.0 == node && (change.directory.1 == ino || change.removed == Some(ino))
         })
+    }
+
+    /// Those of the names in a directory.
+    fn inside(&self, directory: Key) -> Awaited {
+        self.hurry(|change| change.directory == directory)
     }
 
     /// Those that concern a node, or with `None` any.
@@ -238,7 +247,9 @@ impl MountedFs {
     pub(super) fn attr_meanwhile(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
         let before = self.attr_before((node, home))?;
-        (!asker.may_look()).then_some((Attr { ino, ..before }, Duration::ZERO))
+        // Where nothing is under way one message brings attributes that the kernel may believe.
+        let passes = || self.cache.later.before((node, home)).is_some() && asker.is_checked();
+        (!asker.may_look() || passes()).then_some((Attr { ino, ..before }, Duration::ZERO))
     }
 
     /// The same for who does not let the kernel believe it. Its times and its size may be others by now.

@@ -18,10 +18,10 @@ use tokio::sync::Semaphore;
 use self::choice::{Choice, Wanted};
 use super::backing::Backing;
 use super::brief;
-use super::cache::{Collecting, Reached, fits_opening, is_medium};
-use super::handle_map::{Fh, Opener};
+use super::cache::{Reached, fits_opening, is_medium};
+use super::handle_map::{Detail, Fh, Opener};
 use super::io::is_due;
-use super::listing::whole;
+use super::listing::list_whole;
 use super::process::Asker;
 use super::{MountedFs, Request};
 
@@ -137,15 +137,10 @@ impl MountedFs {
         let (cache, home) = (self.cache.node(node), wanted.attr.ino);
         let Ok(_flight) = self.flights.try_begin((node, home)) else { return };
         let Ok(_) = self.settle_later(reader.asker, (node, home)).await else { return };
-        let (origin, stamp, file) = (reader.origin(), cache.stamp(), wanted.file.clone());
+        let (origin, file) = (reader.origin(), wanted.file.clone());
         if wanted.attr.kind == FileKind::Directory {
-            let answer = backing.call_leased(&origin, whole(file)).await;
-            let Ok(listing) = &answer.result else { return };
-            let (directory, from_start) =
-                (Reached { home, file: &wanted.file }, Collecting::default());
-            let (now, leases) = (since_boot(), answer.leases);
-            cache.note_listing(now, stamp, directory, listing, leases, &mut Some(from_start));
-            answer.changed.iter().for_each(|attr| cache.note_changed(now, stamp, attr));
+            let directory = Reached { home, file: &wanted.file };
+            list_whole(&cache, (backing, &origin), directory, Detail::Attributes).await;
         } else {
             let (open, mut flags) = (backing.new_open(), flags | OpenFlags::BRIEF);
             flags.set(OpenFlags::AHEAD, cache.has(features::ACCESSES) && is_due(&wanted.attr));

@@ -1,8 +1,8 @@
 //! Removals that a program was answered for before they were sent (`local = "mfs-only"`). One from a node that was away comes
 //! long after that, and must not take what others have made since.
 
-use mfs::types::op::{Lookup, Operation, Outcome, Unlink};
-use mfs::types::{DataVersion, Errno, FileId};
+use mfs::types::op::{Lookup, Operation, Outcome, RemoveDir, Unlink};
+use mfs::types::{Attr, DataVersion, Errno, FileId};
 use mfs::wire::Failure;
 
 use super::Job;
@@ -17,10 +17,14 @@ impl<T: Tree> Job<T> {
     /// # Errors
     /// EIO if it is such a removal, and the file is not what its program has removed; those of looking for it.
     pub(super) fn refuse_overtaken(&self, opens: &OpensOf<'_, T>) -> Result<(), Failure> {
-        let Operation::Unlink(Unlink { parent, name, known, seen: Some(seen), .. }) =
-            &self.operation
-        else {
-            return Ok(());
+        let (parent, name, known, seen) = match &self.operation {
+            Operation::Unlink(Unlink { parent, name, known, seen: Some(seen), .. }) => {
+                (parent, name, known, Some(seen))
+            }
+            Operation::RemoveDir(RemoveDir { parent, name, known, late: true }) => {
+                (parent, name, known, None)
+            }
+            _ => return Ok(()),
         };
         let (tree, coherence) = (&self.dispatch.tree, &self.dispatch.coherence);
         let meant = known.first().and_then(|file| tree.number_of(file));
@@ -32,8 +36,12 @@ impl<T: Tree> Job<T> {
         } else {
             let look = Lookup { parent: parent.clone(), name: name.clone(), keep: false };
             let found = self.dispatch.execute(&self.caller, look.into(), opens)?;
-            matches!(found, Outcome::Entry(found)
-                if Some(found.attr.ino) == meant && seen.is_same_data(&DataVersion::of(&found.attr)))
+            let is_same = |found: &Attr| match seen {
+                Some(seen) => seen.is_same_data(&DataVersion::of(found)),
+                // A new directory may have got the number of one that is gone, but not its id.
+                None => known.iter().all(|file| tree.attr_of(file).is_ok()),
+            };
+            matches!(found, Outcome::Entry(found) if Some(found.attr.ino) == meant && is_same(&found.attr))
         };
         if is_meant { Ok(()) } else { Err(Failure::File(Errno::Io)) }
     }
