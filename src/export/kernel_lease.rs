@@ -6,7 +6,7 @@
 //! nothing. (fs/locks.c, `__break_lease`.) With F_WRLCK nobody else has the file open at all, and who wants to read it
 //! waits, too. Who says O_NONBLOCK is refused, unless the lease has a [`Porter`].
 //!
-//! Lock order: `KernelLeases::setting`, which is held while the kernel is asked, before `KernelLeases::files`.
+//! Lock order: `KernelLeases::setting`, which is held while the kernel is asked, before `KernelLeases::files`, before `Visits`.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -23,6 +23,7 @@ use super::local_use::LocalUse;
 use super::open_file::{Body, OpenFile};
 use super::sys::{self, FileLease};
 use super::tree::Tree;
+use super::visits::{Visit, Visits};
 use super::watch::{MOST_PORTERS, Porter};
 use super::{Export, Pool, local_use};
 use crate::clock::since_boot;
@@ -45,6 +46,7 @@ pub(super) struct KernelLeases {
     /// Held from asking the kernel until it is known: who looks takes a lease and gives it back.
     setting: Mutex<()>,
     files: Arc<Mutex<HashMap<RawFd, Leased>>>,
+    visits: Arc<Visits>,
 }
 
 /// Who hears of those who wait.
@@ -158,24 +160,44 @@ impl Export {
 
 impl Export {
     /// A lease on an open file that nobody else of this machine has open, through another description: who opens it
-    /// waits. Does not wait.
+    /// waits. If somebody has just come upon the last one, it has a porter as far as there are any, and waits for a thread to start.
     pub fn lease_for_writing(&self, open: &OpenFile) -> Option<KernelLease> {
-        let _setting = self.tree.kernel_leases.setting.lock();
-        self.lease(open, FileLease::Write).map(|(lease, _)| lease)
+        let leases = &self.tree.kernel_leases;
+        match leases.visits.of(since_boot(), open.number()).filter(|_| self.local != Local::MfsOnly)
+        {
+            None => self.lease_alone(open, None),
+            Some(Visit::Staying) => None,
+            Some(Visit::Recent) => {
+                let lease = self.lease_alone(open, self.porter_of(open, &leases.writers_porters));
+                if lease.is_none() {
+                    leases.visits.note_staying(since_boot(), open.number());
+                }
+                lease
+            }
+        }
     }
 
     /// The same, and who opens it with O_NONBLOCK waits, too: so it may last. `None` also if there is no porter to be had.
     /// Waits for a thread to start.
     pub fn lease_for_long(&self, open: &OpenFile) -> Option<KernelLease> {
-        let leases = &self.tree.kernel_leases;
+        let porter = self.porter_of(open, &self.tree.kernel_leases.porters)?;
+        self.lease_alone(open, Some(porter))
+    }
+
+    /// A porter for a lease that is about to be asked for, unless that is in vain.
+    fn porter_of(&self, open: &OpenFile, among: &FdBudget) -> Option<Porter> {
         if self.tree.opens.all(open.file()).len() > 1 {
             return None;
         }
-        // First: between the two nobody is refused. Who waits for the porter has the file open, so that there is no lease.
-        let fd = open.as_fd()?;
-        let porter = leases.employ(fd, open.number(), leases.porters.take().ok()?)?;
-        let lease = self.lease_for_writing(open)?;
-        leases.post(fd, porter);
+        self.tree.kernel_leases.employ(open.as_fd()?, open.number(), among.take().ok()?)
+    }
+
+    /// The porter is there first: between the two nobody is refused. Who waits for it has the file open, so that there is no lease.
+    fn lease_alone(&self, open: &OpenFile, porter: Option<Porter>) -> Option<KernelLease> {
+        let leases = &self.tree.kernel_leases;
+        let _setting = leases.setting.lock();
+        let (lease, fd) = self.lease(open, FileLease::Write)?;
+        porter.into_iter().for_each(|porter| leases.post(fd.as_fd(), porter));
         Some(lease)
     }
 
@@ -234,9 +256,10 @@ impl Export {
 
 impl KernelLeases {
     pub(super) fn new(budget: FdBudget) -> Self {
-        let (porters, (told, setting, files)) = (budget.part(MOST_PORTERS), Default::default());
+        let (porters, (told, setting, files, visits)) =
+            (budget.part(MOST_PORTERS), Default::default());
         let writers_porters = porters.part(MOST_PORTERS / 2);
-        Self { budget, porters, writers_porters, told, setting, files }
+        Self { budget, porters, writers_porters, told, setting, files, visits }
     }
 
     /// Looks at what the kernel counts of a file by these descriptors of it.
@@ -255,8 +278,11 @@ impl KernelLeases {
     /// A porter for the file of this descriptor, if one is to be had.
     fn employ(&self, fd: BorrowedFd<'_>, ino: InodeNo, slot: FdSlot) -> Option<Porter> {
         let Told { wake, longest, .. } = self.told.get()?;
-        let wake = Arc::clone(wake);
-        let porter = Porter::employ(fd, slot, *longest, move || wake(&[ino]));
+        let (wake, visits) = (Arc::clone(wake), Arc::clone(&self.visits));
+        let porter = Porter::employ(fd, slot, *longest, move || {
+            visits.note(since_boot(), ino);
+            wake(&[ino]);
+        });
         porter.inspect_err(|error| tracing::debug!(%error, "no porter")).ok()
     }
 
@@ -274,9 +300,12 @@ impl KernelLeases {
     }
 
     fn start(&self, wake: Arc<OnWriters>) -> io::Result<Breaks> {
-        let files = Arc::clone(&self.files);
+        let (files, visits) = (Arc::clone(&self.files), Arc::clone(&self.visits));
         Breaks::start("mfs-writers", move |fd| {
             let known = files.lock();
+            if let Some(Leased { ino, alone: Some(_) }) = fd.and_then(|fd| known.get(&fd)) {
+                visits.note(since_boot(), *ino);
+            }
             let awaited: Vec<InodeNo> = match fd {
                 Some(fd) => known.get(&fd).map(|leased| leased.ino).into_iter().collect(),
                 None => known.values().map(|leased| leased.ino).collect(),

@@ -71,6 +71,7 @@ mod snapshots;
 mod sys;
 mod tenant;
 mod tree;
+mod visits;
 mod watch;
 mod xattr;
 

@@ -91,7 +91,7 @@ fn it_keeps_nobody_out_who_does_not_wait() {
     }
 }
 
-/// The usual lease gets a porter, too, when it has lasted.
+/// The usual lease gets a porter, too, when it has lasted; and the next at once.
 #[test]
 fn nor_does_who_has_long_been_writing() {
     let cluster = with_file(Setup::nodes(2));
@@ -102,7 +102,11 @@ while not select.select([sys.stdin], [], [], 0.002)[0]: os.pwrite(f, b'new', 0)"
     );
     cluster.node(1).run_paused(&program, &[], || {
         await_porter(n2);
-        assert_eq!(n2.run("dd if=/data/f iflag=nonblock bs=3 count=1"), "new");
+        let leases = "grep \"LEASE.*WRITE.*:$(stat -c %i /data/f) \" /proc/locks";
+        for _ in 0..5 {
+            eventually("the writer has it", LONG, || n2.try_run(leases).status.success());
+            assert_eq!(n2.run("dd if=/data/f iflag=nonblock bs=3 count=1"), "new");
+        }
     });
     eventually("no porter is left", LONG, || porters(n2) == 0);
 }
