@@ -87,20 +87,7 @@ impl fuser::Filesystem for Port {
         let mode = mode.map(permissions);
         let (atime, mtime) = (atime.map(set_time), mtime.map(set_time));
         let set = SetAttr { mode, uid, gid, size, atime, mtime };
-        let reply = self.attr_reply(reply);
-        if let Some(attr) = self.fs.set_later(asker, ino, &set) {
-            return Self::answer_known("setattr", reply, Ok(attr));
-        }
-        self.answer_itself(
-            self.fs.may_change_directly(ino),
-            "setattr",
-            reply,
-            move |fs| async move {
-                let request = Request::of(asker);
-                let change = fs.when_settled(|| fs.setattr(&request, ino, handle, set.clone()));
-                fs.unless_missed(asker, ino, change.await)
-            },
-        );
+        self.set_attributes((asker, ino), handle, set, self.attr_reply(reply));
     }
 
     fn readlink(&self, r: &fuser::Request, number: INodeNo, reply: fuser::ReplyData) {

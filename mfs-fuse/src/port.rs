@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mfs::eager;
 use mfs::telemetry::metrics::{MOUNT_REQUESTS, MOUNT_REQUESTS_WAITING};
 use mfs::types::op::{LockKind, LockRange};
-use mfs::types::{Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags};
+use mfs::types::{Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags, SetAttr};
 
 use crate::contain;
 use crate::fs::handle_map::{Fh, Leaving};
@@ -390,6 +390,33 @@ impl Port {
             let (request, name) = (Request::of(asker).with_umask(umask), name?);
             fs.when_settled(|| fs.create(&request, parent, name.clone(), mode, access, flags)).await
         });
+    }
+
+    /// Sets attributes, and lets their home do it later if that may be.
+    pub(crate) fn set_attributes(
+        &self,
+        (asker, ino): (Asker, InodeNo),
+        handle: Option<Fh>,
+        set: SetAttr,
+        reply: impl Reply<Attr>,
+    ) {
+        if let Some(attr) = self.fs.set_later(asker, ino, &set) {
+            return Self::answer_known("setattr", reply, Ok(attr));
+        }
+        if let Some((attr, work)) = self.fs.set_directory_later(asker, ino, &set) {
+            Self::answer_known("setattr", reply, Ok(attr));
+            return work.into_iter().for_each(|work| self.begin(work));
+        }
+        self.answer_itself(
+            self.fs.may_change_directly(ino),
+            "setattr",
+            reply,
+            move |fs| async move {
+                let request = Request::of(asker);
+                let change = fs.when_settled(|| fs.setattr(&request, ino, handle, set.clone()));
+                fs.unless_missed(asker, ino, change.await)
+            },
+        );
     }
 
     /// Removes a file, and lets its home do it later if that may be.

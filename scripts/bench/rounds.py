@@ -135,6 +135,15 @@ def clears(directory, inputs):
         yield row, timed(f"{command} {top} && sync {directory}")
 
 
+def unpacks(directory, inputs):
+    """Root sets owner and mode of each directory, others its times alone."""
+    top = f"{directory}/top"
+    for row, options in [("tar x of a small source tree", ""), ("the same as a user does", "--no-same-owner --no-same-permissions")]:
+        os.mkdir(top)
+        yield row, timed(f"tar xf {inputs}/tree-small.tar {options} -C {top} && sync {top}/src")
+        run(["rm", "-r", top])
+
+
 def walk(directory, inputs):
     if not os.listdir(directory):
         run(f"tar xf {inputs}/tree-small.tar -C {directory}")
@@ -661,7 +670,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced, "in-place": in_place, "clears": clears}
+    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -171,6 +171,8 @@ operations! {
         open: Option<OpenId>,
         /// What to change.
         set: SetAttr,
+        /// A program was answered before this was sent, and the directory had this mode then: EIO if this would replace that of others.
+        seen: Option<u16>,
     } -> Attr(Attr);
 
     /// Target of a symbolic link. Class: none. May be repeated.

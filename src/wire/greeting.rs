@@ -163,8 +163,9 @@ pub mod features {
     pub const REOPENS: u64 = 1 << 23;
     /// The server heeds `reads_on` of a lock.
     pub const PORTERS: u64 = 1 << 24;
-    /// The server heeds `late` of a directory's removal, and lets that go before those who wait for its client's leases.
-    pub const CLEARS: u64 = 1 << 25;
+    /// The server heeds `late` of a directory's removal, which it lets go before those who wait for its client's leases, and `seen` of
+    /// the setting of attributes.
+    pub const TREES: u64 = 1 << 25;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -185,7 +186,7 @@ pub mod features {
         | RETURNS
         | READS_AHEAD
         | PORTERS
-        | CLEARS;
+        | TREES;
 }
 
 // === impl Versions ===

@@ -56,6 +56,7 @@ impl From<Operation> for Body {
                 file: raw_file(&o.file),
                 open: o.open.map_or(0, OpenId::get),
                 set: Some(o.set.into()),
+                seen: o.seen.map(u32::from),
             }),
             Operation::ReadLink(o) => Self::ReadLink(v1::ReadLink { file: raw_file(&o.file) }),
             Operation::MakeNode(o) => Self::MakeNode(v1::MakeNode {
@@ -256,6 +257,7 @@ impl TryFrom<Body> for Operation {
                 file: field::file("set_attributes.file", &o.file)?,
                 open: OpenId::new(o.open),
                 set: o.set.ok_or(Malformed::missing("set_attributes.set"))?.try_into()?,
+                seen: o.seen.map(|mode| field::mode("set_attributes.seen", mode)).transpose()?,
             }
             .into(),
             Body::ReadLink(o) => {

@@ -31,6 +31,16 @@ def clear():
     return os.path.lexists(place), os.stat(os.path.dirname(place) or ".").st_nlink
 
 
+def settle():
+    place = random.choice(directories[-3:])
+    for _ in range(random.randrange(1, 4)):
+        random.choice([lambda: os.chmod(place, random.choice([0o700, 0o755, 0o775, 0o2775])), lambda: os.chown(place, 0, 0), lambda: os.utime(place, (1, 2))])()
+
+
+def survey():
+    return described(os.stat(random.choice(directories[-3:])))[1:]
+
+
 def create():
     flags = random.choice([os.O_EXCL, os.O_EXCL, os.O_TRUNC, 0]) | random.choice([os.O_WRONLY, os.O_RDWR])
     opens.append(os.open(name(), os.O_CREAT | flags, random.choice([0o600, 0o644, 0o755])))
@@ -86,7 +96,7 @@ def listing():
 
 
 directory()
-steps = {create: 30, write: 6, change: 6, close: 12, remove: 12, stat: 5, read: 4, directory: 5, clear: 2, look: 2, move: 2, link: 1, listing: 1}
+steps = {create: 30, write: 6, change: 6, close: 12, remove: 12, stat: 5, read: 4, directory: 5, clear: 2, settle: 6, survey: 2, look: 2, move: 2, link: 1, listing: 1}
 for step in random.choices(list(steps), list(steps.values()), k=int(sys.argv[3])):
     try:
         print(step.__name__, step())
@@ -96,4 +106,4 @@ for step in random.choices(list(steps), list(steps.values()), k=int(sys.argv[3])
         pass  # nothing is open, or there is one directory
 for place in directories:
     for path in sorted(f"{place}/{entry}" for entry in os.listdir(place)):
-        print(path, path in directories or (described(os.stat(path)), content(path)))
+        print(path, described(os.stat(path))[path in directories:], path in directories or content(path))

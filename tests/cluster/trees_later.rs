@@ -1,4 +1,4 @@
-//! Directories that a program removes before their home hears of it (`local = "mfs-only"`): that it does not wait, and what becomes of
+//! Directories that a program removes or sets before their home hears of it (`local = "mfs-only"`): that it does not wait, and what becomes of
 //! them when the home is killed, cut off, or refuses.
 
 use std::time::Duration;
@@ -8,8 +8,8 @@ use mfs_tests::{Cluster, Setup, eventually};
 const LONG: Duration = Duration::from_secs(60);
 
 /// How all programs begin: in `/data/top` of n2. `clear` goes about it as rm(1) does, and `listed` has leased what it needs for that.
-const BEGINNING: &str = "import errno, os, stat, sys, time
-os.chdir('/mfs/n2/data/top'); top = os.open('.', os.O_RDONLY)
+const BEGINNING: &str = "import errno, os, signal, stat, sys, time
+signal.alarm(90); os.chdir('/mfs/n2/data/top'); top = os.open('.', os.O_RDONLY)
 def pause(): print('begun', flush=True); sys.stdin.readline()
 def listed(place):
     for entry in list(os.scandir(place)):
@@ -139,4 +139,55 @@ fn who_changes_a_tree_that_is_being_removed_waits_for_no_time_limit() {
     assert!(other.wait().expect("it is a child").success());
     assert_eq!(left(&cluster, "/mfs/n2"), "./new ./x");
     assert_eq!(figure("mfs_server_recalls_unanswered_total"), 0);
+}
+
+/// As tar(1) leaves a directory. Its time is not that of the file which was made there just before.
+#[test]
+fn who_sets_times_and_mode_of_a_directory_does_not_wait() {
+    let cluster = given(2, "true");
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program =
+        "os.mkdir('d', 0o700); pause(); os.close(os.open('d/f', os.O_CREAT | os.O_WRONLY))
+os.utime('d', (1, 2)); os.chown('d', 0, 0); os.chmod('d', 0o555); print('done')";
+    assert_eq!(run(&cluster, program, || n2.stop()), "done");
+    n2.kill_daemon();
+    n2.start();
+    assert_eq!(n2.run("cd /mfs/n2/data/top; stat -c '%a %X %Y' d; ls d"), "555 1 2\nf");
+    n1.run("sync /mfs/n2/data/top/d");
+}
+
+#[test]
+fn a_late_mode_opens_no_directory_that_others_have_closed() {
+    let cluster = given(2, "mkdir -m 750 closed same");
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    let program = "listed('.'); pause(); os.chmod('closed', 0o755); os.chmod('same', 0o755)";
+    run(&cluster, program, || n1.partition());
+    n2.run("chmod 700 /mfs/n2/data/top/closed");
+    n1.heal();
+    let synced =
+        ["closed", "same"].map(|name| n1.try_run(&format!("sync /mfs/n2/data/top/{name}")));
+    assert_eq!(n1.run("cd /mfs/n2/data/top; stat -c %a closed same"), "700\n755");
+    assert!(synced[0].stderr.contains("Input/output") && synced[1].status.success(), "{synced:?}");
+}
+
+#[test]
+fn who_closes_a_directory_to_others_or_gives_it_away_is_not_answered_before_it_is() {
+    let cluster = given(2, "mkdir d e f; mkdir -m 777 g");
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n1.run("umount /mfs && mount -t mfs -o timeo=2 mfs /mfs");
+    let program = "import concurrent.futures as futures
+listed('.'); pause(); calls = [(os.chmod, 'd', 0o700), (os.chown, 'e', 7, 7), (os.chmod, 'f', 0o775), (os.chmod, 'g', 0o1777)]
+print(*futures.ThreadPoolExecutor(4).map(lambda call: told(*call) == 'done', calls))";
+    assert_eq!(run(&cluster, program, || n2.stop()), "False False True False");
+    n2.start();
+}
+
+/// For that its owner must be allowed to write it (rename(2), EACCES).
+#[test]
+fn a_directory_is_moved_after_its_mode_is_set() {
+    let cluster = given(2, "chmod 777 . && mkdir -m 777 there");
+    let program = "os.setgid(1000); os.setuid(1000); pause()
+for name in 'abcde': os.mkdir(name, 0o555); os.chmod(name, 0o755); print(told(os.rename, name, f'there/{name}'), end=' ')";
+    assert_eq!(run(&cluster, program, || ()), "done done done done done");
 }

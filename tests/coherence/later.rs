@@ -17,6 +17,7 @@ cases! {
         a_removed_directory_is_gone_for_whoever_looks,
         a_name_that_another_kernel_knows_is_gone_at_once,
         a_directory_has_its_new_time_at_once,
+        what_is_set_of_a_directory_holds_at_once_and_in_its_order,
         who_syncs_a_directory_syncs_what_others_have_made_there,
         a_name_is_free_as_soon_as_it_is_removed,
         a_closed_file_is_whole_for_whoever_opens_it,
@@ -203,6 +204,26 @@ fn a_directory_has_its_new_time_at_once(two: &Two<'_>) {
         let before = maker.stat(directory).unwrap().modified;
         maker.open(&format!("{directory}/f"), O_WRONLY | O_CREAT).unwrap();
         assert!(other.stat(directory).unwrap().modified > before);
+    }
+}
+
+fn what_is_set_of_a_directory_holds_at_once_and_in_its_order(two: &Two<'_>) {
+    for look in 0..10 {
+        let (setter, other) = if look < 5 { (&two.a, &two.b) } else { (&two.b, &two.a) };
+        let [directory, first, next] = ["", "/first", "/next"].map(|rest| format!("d{look}{rest}"));
+        setter.mkdir(&directory).unwrap();
+        setter.put(&first, b"").unwrap();
+        setter.set_times(&directory, (5, 0)).unwrap();
+        setter.chmod(&directory, 0o777).unwrap();
+        let looker = match look % 5 {
+            0 => setter,
+            1 => other,
+            2 => other.list(".").map(|_| other).unwrap(),
+            3 => setter.put(&next, b"").map(|()| other).unwrap(),
+            _ => other.put(&next, b"").map(|()| setter).unwrap(),
+        };
+        let found = looker.stat(&directory).unwrap();
+        assert_eq!((found.mode & 0o777, found.modified == (5, 0)), (0o777, look % 5 < 3), "{look}");
     }
 }
 

@@ -116,8 +116,9 @@ fn an_unlinked_file_lives_on_through_its_open() {
     lab.write(1, 0, b"text").unwrap();
     lab.unlink(&root, "f").unwrap();
     let open = Some(open_id(1));
-    let change =
-        |set| lab.call(&caller, SetAttributes { file: made.file.clone(), open, set }).unwrap();
+    let change = |set| {
+        lab.call(&caller, SetAttributes { file: made.file.clone(), open, set, seen: None }).unwrap()
+    };
     let attr = change(SetAttr { mode: Some(0o600), ..SetAttr::default() });
     assert_eq!((attr.mode, attr.nlink, attr.ino), (0o600, 0, made.attr.ino));
     assert_eq!(change(SetAttr { size: Some(2), ..SetAttr::default() }).size, 2);
@@ -157,7 +158,10 @@ fn a_new_size_through_an_open_needs_only_that_it_writes() {
     assert_eq!(lab.set(&caller, &made.file, size.clone()), Err(Errno::Access));
     let through = |id| {
         let open = Some(open_id(id));
-        lab.call(&caller, SetAttributes { file: made.file.clone(), open, set: size.clone() })
+        lab.call(
+            &caller,
+            SetAttributes { file: made.file.clone(), open, set: size.clone(), seen: None },
+        )
     };
     assert_eq!(through(1).unwrap().size, 9);
     lab.open(&Caller::root(), &made.file, 2, Access::Read, OpenFlags::empty()).unwrap();

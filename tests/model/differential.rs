@@ -145,12 +145,12 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
     let file = |at: &At| Ok::<_, Errno>(reach(at)?.file);
     let xattr = |text: &str| XattrName::parse(text.as_bytes().to_vec()).expect("a name");
     let set = |at: &At, set| -> Result {
-        let change = SetAttributes { file: file(at)?, open: None, set };
+        let change = SetAttributes { file: file(at)?, open: None, set, seen: None };
         Ok(lab.call(caller, change)?.into())
     };
     let set_open = |slot: usize, set| -> Result {
         let open = Some(open_id(slot as u64));
-        let change = SetAttributes { file: lab.root(), open, set };
+        let change = SetAttributes { file: lab.root(), open, set, seen: None };
         Ok(lab.call(caller, change)?.into())
     };
     let entry = |entry: Entry| Answer::from(entry.attr);

@@ -116,7 +116,7 @@ impl Lab {
     }
 
     pub(crate) fn set(&self, caller: &Caller, file: &FileId, set: SetAttr) -> Result<Attr, Errno> {
-        self.call(caller, SetAttributes { file: file.clone(), open: None, set })
+        self.call(caller, SetAttributes { file: file.clone(), open: None, set, seen: None })
     }
 
     pub(crate) fn open(

@@ -244,7 +244,7 @@ fn more_accesses_than_one_message_tells() {
 #[test]
 fn attributes_that_cannot_be_set() {
     let set = |set: v1::SetAttr| {
-        let body = v1::SetAttributes { file: id(), open: 0, set: Some(set) };
+        let body = v1::SetAttributes { file: id(), open: 0, set: Some(set), seen: None };
         around(Body::SetAttributes(body), true)
     };
     names("set.mode", set(v1::SetAttr { mode: Some(0o17777), ..Default::default() }));
@@ -252,7 +252,7 @@ fn attributes_that_cannot_be_set() {
     names("set.gid", set(v1::SetAttr { gid: Some(u32::MAX), ..Default::default() }));
     let time = v1::SetTime { now: false, seconds: 0, nanos: 1_000_000_000 };
     names("set.mtime", set(v1::SetAttr { mtime: Some(time), ..Default::default() }));
-    let none = v1::SetAttributes { file: id(), open: 0, set: None };
+    let none = v1::SetAttributes { file: id(), open: 0, set: None, seen: None };
     names("set_attributes.set", around(Body::SetAttributes(none), true));
 }
 

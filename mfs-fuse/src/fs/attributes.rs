@@ -114,8 +114,12 @@ impl MountedFs {
         let place = self.place(&origin, ino, Errno::Perm).await?;
         let handle = fh.and_then(|fh| self.handles.find(fh));
         let given = handle.as_deref().and_then(|h| h.as_open()).filter(|o| o.access.writes());
-        let change =
-            op::SetAttributes { file: place.file, open: given.and_then(OpenFile::number), set };
+        let change = op::SetAttributes {
+            file: place.file,
+            open: given.and_then(OpenFile::number),
+            set,
+            seen: None,
+        };
         let backing = given.map_or(&place.backing, |o| &o.backing);
         self.bring_home(place.node, place.home).await;
         let key = (place.node, place.home);

@@ -124,10 +124,10 @@ impl Asker {
 
     /// Whether the kernel is only checking the thread's permissions (fs/fuse/dir.c, `fuse_permission`), as in each directory of a path:
     /// nothing else tells a stat(2) through a directory from one of it. `false` also where its stack cannot be read (proc_pid_stack(5)).
-    /// To be called when it was seen to sleep.
     pub fn is_checked(self) -> bool {
         static STACKS: Statuses = Statuses::new("stack");
-        let stack = (self.tid != 0).then(|| STACKS.read(self.tid)).flatten();
+        // That of a thread which does not sleep yet may be read wrong.
+        let stack = self.own_call().and_then(|_| STACKS.read(self.tid));
         stack.is_some_and(|stack| checks_permissions(&String::from_utf8_lossy(&stack)))
     }
 

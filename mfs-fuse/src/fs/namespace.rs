@@ -391,9 +391,9 @@ impl MountedFs {
         for file in [moved, other].into_iter().flatten() {
             self.accesses.settle((source.node, file)).await;
         }
-        if let Some(other) = other {
-            // A directory is replaced only if it is empty, after all that was answered there.
-            self.settle_later(request.asker, (source.node, other)).await?;
+        // After all that was answered of them: a directory is replaced only if it is empty, and leaves its parent only if it may be written.
+        for file in other.into_iter().chain(moved.filter(|_| source.home != target.home)) {
+            self.settle_later(request.asker, (source.node, file)).await?;
         }
         let change = Changing::begin_rename(
             Arc::clone(&cache),

@@ -167,7 +167,12 @@ impl MountedFs {
     ) -> Result<(), Errno> {
         let (key, set) =
             ((place.node, place.home), SetAttr { size: Some(0), ..SetAttr::default() });
-        let call = op::SetAttributes { file: place.file.clone(), open: Some(home.number()), set };
+        let call = op::SetAttributes {
+            file: place.file.clone(),
+            open: Some(home.number()),
+            set,
+            seen: None,
+        };
         let own = self.change(place.node, place.home);
         let answer = place.backing.call_leased(&request.origin(), call).await;
         own.end_attr(since_boot(), &answer);

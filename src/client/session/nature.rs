@@ -17,7 +17,7 @@ pub(super) enum Class {
     /// Opens and locks that programs have already. They are told before a lease is returned, so they may not queue behind what
     /// waits for that.
     Telling,
-    /// Changes of names that programs were answered already; likewise. A removal may wait for an open to be told.
+    /// Changes of directories that programs were answered already; likewise. A removal may wait for an open to be told.
     Deferred,
     /// Attributes of open files. A kernel needs them before it lets go of a page that it is filling, or knows a new length.
     OpenAttr,
@@ -67,6 +67,7 @@ impl Class {
             Operation::Create(create) if create.contents.is_some() => Self::Deferred,
             Operation::Unlink(unlink) if unlink.seen.is_some() => Self::Deferred,
             Operation::RemoveDir(remove) if remove.late => Self::Deferred,
+            Operation::SetAttributes(set) if set.seen.is_some() => Self::Deferred,
             Operation::GetAttr(get) if get.open.is_some() => Self::OpenAttr,
             // F_SETLKW and flock(2) say that they would wait for this, too.
             Operation::SetLock(SetLock { kind: LockKind::Unlock, .. }) => Self::Control,
@@ -216,7 +217,7 @@ mod tests {
     #[test]
     fn attributes_may_be_set_again_unless_size_or_the_clock_is_among_them() {
         let file = FileId::from_bytes(Bytes::from_static(b"f")).unwrap();
-        let set = |set| SetAttributes { file: file.clone(), open: None, set }.into();
+        let set = |set| SetAttributes { file: file.clone(), open: None, set, seen: None }.into();
         let again = |set: Operation| may_repeat(&set, |_| false);
         assert!(again(set(SetAttr { mode: Some(0o600), ..SetAttr::default() })));
         assert!(!again(set(SetAttr { size: Some(0), ..SetAttr::default() })));

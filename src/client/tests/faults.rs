@@ -38,7 +38,8 @@ fn every_operation() -> Vec<Operation> {
     vec![
         Lookup { parent: parent.clone(), name: name.clone(), keep: false }.into(),
         GetAttr { file: parent.clone(), open: None }.into(),
-        SetAttributes { file: parent.clone(), open: None, set: SetAttr::default() }.into(),
+        SetAttributes { file: parent.clone(), open: None, set: SetAttr::default(), seen: None }
+            .into(),
         ReadLink { file: parent.clone() }.into(),
         MakeNode {
             parent: parent.clone(),

@@ -75,12 +75,8 @@ fn attributes() -> impl Strategy<Value = Operation> {
     let xattr_mode = select(vec![SetXattrMode::Any, SetXattrMode::Create, SetXattrMode::Replace]);
     prop_oneof![
         (file(), option::of(open())).prop_map(|(file, open)| GetAttr { file, open }.into()),
-        (file(), option::of(open()), set_attr()).prop_map(|(file, open, set)| SetAttributes {
-            file,
-            open,
-            set
-        }
-        .into()),
+        (file(), option::of(open()), set_attr(), option::of(0..=0o7777_u16))
+            .prop_map(|(file, open, set, seen)| SetAttributes { file, open, set, seen }.into()),
         file().prop_map(|file| ReadLink { file }.into()),
         (file(), any::<bool>()).prop_map(|(file, data_only)| SyncDir { file, data_only }.into()),
         vec(accessed(), 0..4).prop_map(|files| NoteAccess { files }.into()).boxed(),

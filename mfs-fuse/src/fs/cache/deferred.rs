@@ -179,7 +179,7 @@ impl NodeCache {
 
     /// Or before the directory itself is, as far as that is concerned: it is empty when all is done that was answered.
     pub(in crate::fs) fn is_cleared(&self, now: Duration, uid: u32, at: Reached<'_>) -> bool {
-        self.has(features::CLEARS)
+        self.has(features::TREES)
             && self.removes_later(now, uid, at)
             && self.known(now, (at.home, Leases::DIRECTORY), |memory| {
                 memory.look_into(at.home, |known, _| known.is_empty())

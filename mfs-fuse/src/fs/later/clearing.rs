@@ -78,6 +78,9 @@ impl Clearing {
 
     /// Takes in the directories that are in one.
     fn add(&mut self, parent: Key, entries: &[DirEntry]) {
+        if self.known.len() >= MOST_KNOWN {
+            return;
+        }
         let top = || {
             self.tops += 1;
             vec![usize::MAX - self.tops]
@@ -126,7 +129,7 @@ impl MountedFs {
             if self.handles.is_open(ino) { Missed::add_clearing } else { Missed::add_removal };
         let is_small =
             cache.attr_if_held(now, place.home).is_some_and(|attr| attr.size <= SMALL_DIRECTORY);
-        if !is_small || !cache.has(features::CLEARS) {
+        if !is_small || !cache.has(features::TREES) {
             self.list_ahead(request, ino, place, add).await;
         } else if cache.missed(now, place.home, add).is_some() {
             self.list_to_clear(request, place).await;
@@ -146,7 +149,7 @@ impl MountedFs {
             return;
         };
         let (cache, now) = (self.cache.node(node), since_boot());
-        if !cache.has(features::CLEARS) || !cache.defers(now, caller.uid) {
+        if !cache.has(features::TREES) || !cache.defers(now, caller.uid) {
             return;
         }
         let at = Reached { home, file: &file };
@@ -287,6 +290,6 @@ mod tests {
             taken(&mut clearing);
         }
         assert_eq!(clearing.taken.len(), MOST_TAKEN);
-        assert!(clearing.known.len() <= MOST_KNOWN + 100);
+        assert_eq!(clearing.known.len(), MOST_KNOWN);
     }
 }

@@ -1,4 +1,4 @@
-//! `Later`: changes of names that programs were answered before their home has made them.
+//! `Later`: changes of directories that programs were answered before their home has made them.
 //!
 //! That is where no local process of the home looks but through mounts (`local = "mfs-only"`), in directories of which
 //! nobody else remembers anything: who looks there asks the home, and the home asks this mount, which returns its lease
@@ -6,19 +6,20 @@
 //!
 //! A removal is ready at once, that of a directory when those in it are done (`removal`); who removes a tree has its leases fetched
 //! ahead (`clearing`). A new file waits for its bytes and its closing (`unmade`), and goes with them by one
-//! message (`making`). What is ready leaves with others (`batch`). Changes of different names are under way beside one another;
+//! message (`making`). A directory's own attributes come after all in it (`setting`). What is ready leaves with others (`batch`). Changes of different names are under way beside one another;
 //! whatever else concerns their directory, their name or their file has them sent, and waits until they are done.
 //!
 //! What could not be done is told by the next fsync(2) of its directory, and logged. Programs then wait for that home for a
 //! while, and so hear of the next refusal themselves.
 //!
-//! Lock order: `Later::changes`, `Later::habit` and `Later::clearing` are leaves.
+//! Lock order: `Later::changes` before the lock of a `Setting`; that, `Later::habit` and `Later::clearing` are leaves.
 
 mod batch;
 mod clearing;
 mod habit;
 mod making;
 mod removal;
+mod setting;
 mod unmade;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ use tokio::sync::{Notify, watch};
 use self::batch::Batch;
 use self::clearing::Clearing;
 use self::habit::Habit;
+use self::setting::Setting;
 pub(super) use self::unmade::UnmadeFiles;
 use super::MountedFs;
 use super::cache::{Cache, Changing};
@@ -57,11 +59,18 @@ pub struct Later {
     clearing: Mutex<Clearing>,
 }
 
-/// One change of a name.
+/// What of a directory is changed.
+#[derive(Debug)]
+enum Part {
+    Name(FileName),
+    Attributes(Mutex<Setting>),
+}
+
+/// One change.
 #[derive(Debug)]
 struct Change {
     directory: Key,
-    name: FileName,
+    part: Part,
     /// The file that loses it.
     removed: Option<InodeNo>,
     /// What the directory was like before those that are under way there.
@@ -83,21 +92,21 @@ struct UnderWay {
 // === impl Later ===
 
 impl Later {
-    /// Begins a change in a directory that is like this, if that is known. `None` if there are too many, or one of this name.
+    /// Begins a change in a directory that is like this, if that is known. `None` if there are too many, or one that it could overtake.
     fn begin(
         self: &Arc<Self>,
         (directory, before): (Key, Option<Attr>),
-        name: &FileName,
+        part: Part,
         removed: Option<InodeNo>,
     ) -> Option<UnderWay> {
         let mut changes = self.changes.lock();
         let mut beside = changes.iter().filter(|other| other.directory == directory);
-        if changes.len() >= MOST || beside.any(|other| other.name == *name) {
+        if changes.len() >= MOST || beside.any(|other| other.part.is_before(&part)) {
             return None;
         }
         let (tell, failed) = watch::channel(Errno::HostDown);
-        let (name, wanted) = (name.clone(), Notify::new());
-        let change = Arc::new(Change { directory, name, removed, before, wanted, failed });
+        let wanted = Notify::new();
+        let change = Arc::new(Change { directory, part, removed, before, wanted, failed });
         changes.push(Arc::clone(&change));
         self.count.store(changes.len(), Ordering::Relaxed);
         Some(UnderWay { later: Arc::clone(self), change, failed: tell })
@@ -108,13 +117,17 @@ impl Later {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// What a directory was like that is being changed.
+    /// What a directory was like that is being changed, but for what is being set of it.
     fn before(&self, directory: Key) -> Option<Attr> {
         if !self.is_any() {
             return None;
         }
         let changes = self.changes.lock();
-        changes.iter().filter(|change| change.directory == directory).find_map(|c| c.before.clone())
+        let mut latest = changes.iter().rev().filter(|change| change.directory == directory);
+        latest.find_map(|change| match (&change.part, change.before.as_ref()?) {
+            (Part::Name(_), before) => Some(before.clone()),
+            (Part::Attributes(setting), before) => Some(setting.lock().applied_to(before)),
+        })
     }
 
     /// Those that are under way and concern a file or directory.
@@ -124,7 +137,7 @@ impl Later {
         })
     }
 
-    /// Those of the names in a directory.
+    /// Those of a directory and its names.
     fn inside(&self, directory: Key) -> Awaited {
         self.hurry(|change| change.directory == directory)
     }
@@ -140,6 +153,19 @@ impl Later {
         }
         let found: Vec<_> = self.changes.lock().iter().filter(|c| concerns(c)).cloned().collect();
         Awaited(found.iter().map(|change| change.hurry()).collect())
+    }
+}
+
+// === impl Part ===
+
+impl Part {
+    /// Whether a change of this must be done before one of that may begin.
+    fn is_before(&self, next: &Self) -> bool {
+        match (self, next) {
+            (Self::Name(name), Self::Name(next)) => name == next,
+            (Self::Name(_), Self::Attributes(_)) => false, // it waits for this
+            (Self::Attributes(_), _) => true,
+        }
     }
 }
 
@@ -258,17 +284,17 @@ impl MountedFs {
         self.cache.later.before(directory).or_else(kept)
     }
 
-    /// Begins a change that is answered before it is made. `None` if there are too many, or one of this name.
+    /// Begins a change that is answered before it is made. `None` if there are too many, or one that it could overtake.
     fn begin_later(
         &self,
         directory: Key,
-        name: &FileName,
+        part: Part,
         removed: Option<InodeNo>,
     ) -> Option<UnderWay> {
         let held = self.cache.node(directory.0).attr_if_held(since_boot(), directory.1);
         self.cache.later.begin(
             (directory, held.or_else(|| self.attr_before(directory))),
-            name,
+            part,
             removed,
         )
     }
@@ -276,11 +302,14 @@ impl MountedFs {
     /// A change was refused that a program takes for made: what is remembered of it goes.
     fn has_not_done(&self, change: &Change, errno: Errno) {
         let (node, home) = change.directory;
+        let name = match &change.part {
+            Part::Name(name) => String::from_utf8_lossy(name.as_bytes()),
+            Part::Attributes(_) => ".".into(),
+        };
         tracing::warn!(
             node = %node.short(),
-            "what was done to {:?} in a directory there has failed, after it was answered: {errno}; the next fsync of the \
-             directory says so",
-            String::from_utf8_lossy(change.name.as_bytes())
+            "what was done to {name:?} in a directory there has failed, after it was answered: {errno}; the next fsync of the \
+             directory says so"
         );
         let (cache, now) = (self.cache.node(node), since_boot());
         cache.has_refused(now);
@@ -312,7 +341,7 @@ mod tests {
     /// Begins the removal of the file of this number, which is its name, from the first.
     fn remove(later: &Arc<Later>, number: u64) -> Option<UnderWay> {
         let name = FileName::parse(number.to_string()).expect("a name");
-        later.begin((file(1), None), &name, Some(file(number).1))
+        later.begin((file(1), None), Part::Name(name), Some(file(number).1))
     }
 
     #[test]

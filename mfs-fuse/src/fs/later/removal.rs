@@ -10,7 +10,7 @@ use mfs::clock::since_boot;
 use mfs::types::op::{self, Call, Entry};
 use mfs::types::{Caller, DataVersion, FileId, FileKind, FileName, InodeNo};
 
-use super::UnderWay;
+use super::{Part, UnderWay};
 use crate::fs::MountedFs;
 use crate::fs::backing::{Backing, Origin};
 use crate::fs::cache::{Changing, Deferred, NamedAt, NodeCache, Reached};
@@ -31,6 +31,7 @@ struct Removal {
     caller: Caller,
     /// The directory that it is in.
     parent: FileId,
+    name: FileName,
     /// What loses its name.
     entry: Entry,
 }
@@ -57,7 +58,7 @@ impl MountedFs {
             }
             let unlink = op::Unlink {
                 parent: removal.parent.clone(),
-                name: change.name.clone(),
+                name: removal.name.clone(),
                 known: vec![file.clone()],
                 returns: fs.forgo_handle((change.directory.0, attr.ino)),
                 seen: Some(DataVersion::of(attr)),
@@ -86,7 +87,7 @@ impl MountedFs {
             let inside = fs.cache.later.inside((change.directory.0, attr.ino));
             fs.clear_on(&removal.caller, parent, Some(attr.ino));
             inside.done().await;
-            let (parent, name) = (removal.parent.clone(), change.name.clone());
+            let (parent, name) = (removal.parent.clone(), removal.name.clone());
             let remove = op::RemoveDir { parent, name, known: vec![file.clone()], late: true };
             removal.ask(&fs, remove).await;
         })
@@ -117,7 +118,7 @@ impl MountedFs {
         {
             return None;
         }
-        let under_way = self.begin_later((node, home), name, Some(removed))?;
+        let under_way = self.begin_later((node, home), Part::Name(name.clone()), Some(removed))?;
         if under_way.change.before.as_ref().is_some_and(|before| !cache.agrees(asker.uid, before)) {
             return None;
         }
@@ -136,6 +137,7 @@ impl MountedFs {
             asker,
             caller,
             parent: directory,
+            name: named.name,
             entry,
         })
     }

@@ -22,7 +22,7 @@ use mfs::types::{Access, Attr, Errno, FileKind, FileName, InodeNo, OpenFlags, Se
 use tokio::sync::Notify;
 
 use super::making::Making;
-use super::{Awaited, Change};
+use super::{Awaited, Change, Part};
 use crate::fs::backing::Backing;
 use crate::fs::cache::{Deferred, Reached};
 use crate::fs::handle_map::Fh;
@@ -167,7 +167,7 @@ impl MountedFs {
         let Ok(Backing::Remote(remote)) = self.nodes.backing_of(node, &directory) else {
             return None;
         };
-        let under_way = self.begin_later((node, home), name, None)?;
+        let under_way = self.begin_later((node, home), Part::Name(name.clone()), None)?;
         // A default access control list would decide its mode.
         let before =
             under_way.change.before.as_ref().filter(|before| before.xattrs.lacks_acls())?;

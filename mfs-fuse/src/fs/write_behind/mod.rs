@@ -46,7 +46,7 @@ use self::locks::Locks;
 use self::parts::Parts;
 use self::reserve::Reserve;
 use self::seen::Seen;
-pub(super) use self::set::{foreseen, may_wait};
+pub(super) use self::set::{foreseen, may_wait, shuts_out};
 pub(super) use self::window::Window;
 use super::MountedFs;
 use super::cache::{Changing, NodeCache};

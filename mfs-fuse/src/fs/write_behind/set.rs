@@ -21,6 +21,9 @@ use crate::fs::process::Asker;
 /// Bits of a mode that a change of owner takes away.
 const SET_ID: u16 = 0o6000;
 
+/// The bit by which nobody may remove the files of others from a directory.
+const STICKY: u16 = 0o1000;
+
 // === impl MountedFs ===
 
 impl MountedFs {
@@ -167,8 +170,8 @@ pub(in crate::fs) fn foreseen(attr: &Attr, set: &SetAttr, end: u64) -> Attr {
 
 /// Whether it takes permissions from group or others. What is written next may be a secret, and would wait for a home that is
 /// away for longer than what is set does.
-fn shuts_out(set: &SetAttr, attr: &Attr) -> bool {
-    set.mode.is_some_and(|mode| attr.mode & !mode & 0o077 != 0)
+pub(in crate::fs) fn shuts_out(set: &SetAttr, attr: &Attr) -> bool {
+    set.mode.is_some_and(|mode| attr.mode & !mode & 0o077 != 0 || mode & !attr.mode & STICKY != 0)
 }
 
 fn writes_behind(handle: &Handle) -> bool {

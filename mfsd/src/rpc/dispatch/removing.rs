@@ -1,7 +1,7 @@
-//! Removals that a program was answered for before they were sent (`local = "mfs-only"`). One from a node that was away comes
-//! long after that, and must not take what others have made since.
+//! Removals, and modes of directories, that a program was answered for before they were sent (`local = "mfs-only"`). One from a node
+//! that was away comes long after that, and must not take what others have made since, nor open what they have closed.
 
-use mfs::types::op::{Lookup, Operation, Outcome, RemoveDir, Unlink};
+use mfs::types::op::{Lookup, Operation, Outcome, RemoveDir, SetAttributes, Unlink};
 use mfs::types::{Attr, DataVersion, Errno, FileId};
 use mfs::wire::Failure;
 
@@ -15,7 +15,7 @@ impl<T: Tree> Job<T> {
     /// To be called while no other session changes the directory.
     ///
     /// # Errors
-    /// EIO if it is such a removal, and the file is not what its program has removed; those of looking for it.
+    /// EIO if it is such a removal, and the file is not what its program has removed, or likewise for a mode; those of looking for it.
     pub(super) fn refuse_overtaken(&self, opens: &OpensOf<'_, T>) -> Result<(), Failure> {
         let (parent, name, known, seen) = match &self.operation {
             Operation::Unlink(Unlink { parent, name, known, seen: Some(seen), .. }) => {
@@ -23,6 +23,15 @@ impl<T: Tree> Job<T> {
             }
             Operation::RemoveDir(RemoveDir { parent, name, known, late: true }) => {
                 (parent, name, known, None)
+            }
+            Operation::SetAttributes(SetAttributes { file, set, seen: Some(seen), .. }) => {
+                let Some(wanted) = set.mode else { return Ok(()) };
+                let mode = self.dispatch.tree.attr_of(file).map_err(Failure::File)?.mode;
+                // It may have been set already, and the answer lost.
+                return [*seen, wanted]
+                    .contains(&mode)
+                    .then_some(())
+                    .ok_or(Failure::File(Errno::Io));
             }
             _ => return Ok(()),
         };

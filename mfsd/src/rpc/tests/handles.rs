@@ -67,7 +67,7 @@ fn leased(open: Open) -> Open {
 
 fn chmod(mode: u16) -> SetAttributes {
     let set = SetAttr { mode: Some(mode), ..SetAttr::default() };
-    SetAttributes { file: file(FILE), open: None, set }
+    SetAttributes { file: file(FILE), open: None, set, seen: None }
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn who_cuts_a_file_off_has_returned_what_it_opens_unasked() {
     let (daemon, mut first, _second) = world().await;
     let cut_off = |flags, access, id| Open { access, flags, ..open(FILE, id) };
     let size = SetAttr { size: Some(1), ..SetAttr::default() };
-    let set = SetAttributes { file: file(FILE), open: None, set: size };
+    let set = SetAttributes { file: file(FILE), open: None, set: size, seen: None };
     let cuts: [Operation; 3] = [
         cut_off(OpenFlags::TRUNCATE, Access::Write, 3).into(),
         cut_off(OpenFlags::TRUNCATE, Access::Read, 4).into(),

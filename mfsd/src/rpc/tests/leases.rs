@@ -23,7 +23,7 @@ fn get(name: &'static [u8]) -> GetAttr {
 
 fn chmod(name: &'static [u8], mode: u16) -> SetAttributes {
     let set = SetAttr { mode: Some(mode), ..SetAttr::default() };
-    SetAttributes { file: file(name), open: None, set }
+    SetAttributes { file: file(name), open: None, set, seen: None }
 }
 
 fn unlink(name: &'static [u8]) -> Unlink {

@@ -94,7 +94,10 @@ async fn a_clients_own_truncation_is_no_change_of_others() {
     let daemon = daemon();
     let (mut client, session, known) = storer(&daemon).await;
     let set = SetAttr { size: Some(2), ..SetAttr::default() };
-    client.call(SetAttributes { file: file(FILE), open: None, set }).await.expect("cut off");
+    client
+        .call(SetAttributes { file: file(FILE), open: None, set, seen: None })
+        .await
+        .expect("cut off");
     let mut client = come_back(&daemon, client, session).await;
     daemon.tree.change_locally(FILE);
     assert_eq!(written(&mut client, stored(b"mine", known)).await.apart, None);

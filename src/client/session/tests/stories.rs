@@ -383,7 +383,7 @@ fn a_program_and_a_lock_are_let_go_at_once() {
     let mut world = closing();
     world.submit(lock(1, false));
     let set = SetAttr { mode: Some(0o755), ..SetAttr::default() };
-    world.submit(SetAttributes { file: file("f2"), open: None, set });
+    world.submit(SetAttributes { file: file("f2"), open: None, set, seen: None });
     world.run_dry();
     for number in [1, 2] {
         world.submit(Release { open: OpenId::new(number).unwrap() });
