@@ -78,14 +78,16 @@ pause(); [clear(name) for name in others]; print('done')";
 
 #[test]
 fn what_stays_in_a_tree_is_told_of_by_the_directory_above_it() {
-    let cluster = given(2, "mkdir -p t/a/b t/c && touch t/a/b/1 t/c/2 && chattr +i t/a/b/1");
+    // In memory: on the disk an immutable file would keep the laboratory from being removed.
+    let cluster = given(
+        2,
+        "mount -t tmpfs own . && cd /data/top && mkdir -p t/a/b t/c && touch t/a/b/1 t/c/2 && chattr +i t/a/b/1",
+    );
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     // Else the program would hear of the first refusal, and wait for the home from then on.
     run(&cluster, "listed('.'); pause(); clear('t')", || n2.stop());
     n2.start();
     let synced = [(); 2].map(|()| n1.try_run("sync /mfs/n2/data/top"));
-    // First: nobody could remove the laboratory.
-    n2.run("chattr -i /data/top/t/a/b/1");
     assert!(synced[0].stderr.contains("not empty") && synced[1].status.success(), "{synced:?}");
     assert_eq!(n1.run("ls /mfs/n2/data/top/t"), "a");
     assert_eq!(left(&cluster, "/mfs/n2"), "./t ./t/a ./t/a/b ./t/a/b/1");
