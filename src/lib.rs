@@ -12,6 +12,7 @@ pub mod procfs;
 
 pub mod cgroup;
 pub mod process;
+pub mod scheduling;
 pub mod sync;
 
 pub mod words;

@@ -15,6 +15,7 @@ use fuser::{
 use mfs::types::{AccessMode, Errno, FileKind, RenameFlags, SetAttr, XattrName};
 
 use crate::caps;
+use crate::escort::Company;
 use crate::flags::{
     fallocate_mode, lock_kind, lock_range, open_flags, permissions, seek_whence, write_way,
     xattr_mode,
@@ -275,6 +276,8 @@ impl fuser::Filesystem for Port {
         reply: fuser::ReplyEmpty,
     ) {
         let (asker, fh, owner) = (asker(r), fh(handle), owner(lock_owner));
+        // Such locks go with the release, which the kernel sends while the program goes on.
+        Company::leave_if(|| self.fs.has_own_locks(fh));
         if self.fs.known_flush(fh, owner) {
             return Self::answer_known("flush", reply, Ok(()));
         }

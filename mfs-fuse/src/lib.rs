@@ -7,6 +7,7 @@ mod caps;
 mod cluster;
 mod contain;
 mod dispatch;
+mod escort;
 mod flags;
 pub mod fs;
 pub mod guardian;

@@ -13,6 +13,7 @@ use mfs::types::op::{LockKind, LockRange};
 use mfs::types::{Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags, SetAttr};
 
 use crate::contain;
+use crate::escort::Company;
 use crate::fs::handle_map::{Fh, Leaving};
 use crate::fs::process::Asker;
 use crate::fs::turns::Turns;
@@ -119,12 +120,12 @@ impl Port {
     {
         MOUNT_REQUESTS.add_one();
         let waiting = MOUNT_REQUESTS_WAITING.hold();
-        let fs = self.fs.clone();
+        let (fs, company) = (self.fs.clone(), Company::here());
         async move {
             // A task is copied several times until it runs, and an operation is thousands of bytes.
             let result = contain::operation(name, Box::pin(work(fs))).await;
             drop(waiting);
-            reply::finish(name, reply, result);
+            reply::finish(name, company, reply, result);
         }
     }
 
@@ -135,7 +136,7 @@ impl Port {
         result: Result<T, Errno>,
     ) {
         MOUNT_REQUESTS.add_one();
-        reply::finish(name, reply, result);
+        reply::finish(name, Company::here(), reply, result);
     }
 
     /// Answers that a file or directory is open without its home, and then sees to what may be wanted next.

@@ -7,11 +7,14 @@
 //! Lock order: `Readers::rest` is a leaf.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use mfs::export::stand_among_descriptors;
-use mfs::sync::{Condvar, Mutex};
+use mfs::sync::{Condvar, Mutex, MutexGuard};
+
+use crate::escort::Escort;
 
 /// A program works alone when it has asked so often in a row: to wake the others costs what is saved of some tens of requests.
 const ALONE: u64 = 32;
@@ -30,6 +33,7 @@ pub(crate) struct Readers {
     in_a_row: AtomicU64,
     rest: Mutex<Rest>,
     over: Condvar,
+    escort: Arc<Escort>,
 }
 
 #[derive(Debug, Default)]
@@ -48,9 +52,9 @@ thread_local! {
 
 impl Readers {
     /// So many threads, which all read.
-    pub(crate) fn new(threads: usize) -> Self {
+    pub(crate) fn new(threads: usize, escort: Arc<Escort>) -> Self {
         let (asker, in_a_row, rest, over) = Default::default();
-        Self { threads, look: LOOK, asker, in_a_row, rest, over }
+        Self { threads, look: LOOK, asker, in_a_row, rest, over, escort }
     }
 
     /// Does the work for a request of the thread `asker`, and returns when this thread is to read the next.
@@ -59,10 +63,11 @@ impl Readers {
             stand_among_descriptors(); // it works on the own node's files, as those of a pool do
         }
         // What the kernel says by itself is nobody's, and may be the first part of a message (BATCH_FORGET).
-        let is_alone = asker != 0 && self.count(asker);
-        work();
-        if is_alone {
+        if asker != 0 && self.count(asker) {
+            self.escort.serve(asker, work);
             self.rest();
+        } else {
+            work();
         }
     }
 
@@ -72,18 +77,25 @@ impl Readers {
             return self.in_a_row.fetch_add(1, Relaxed) >= ALONE;
         }
         if self.in_a_row.swap(0, Relaxed) >= ALONE {
-            self.wake(&mut self.rest.lock());
+            self.wake(self.rest.lock());
         }
         false
     }
 
     /// Sleeps until all are needed again, unless this is the last that reads.
     fn rest(&self) {
+        // Without the lock: who keeps watch needs that, and a pinned thread may lose its processor.
+        if self.escort.needs_reader() {
+            return;
+        }
         let mut rest = self.rest.lock();
         if rest.threads + 1 >= self.threads || self.in_a_row.load(Relaxed) < ALONE {
             return;
         }
         rest.threads += 1;
+        if rest.threads + 1 == self.threads {
+            self.escort.allow();
+        }
         let (ended, keeps_watch) = (rest.ended, rest.threads == 1);
         while rest.ended == ended {
             let before = self.in_a_row.load(Relaxed);
@@ -92,14 +104,19 @@ impl Readers {
             } else if self.over.wait_for(&mut rest, self.look).timed_out()
                 && self.in_a_row.compare_exchange(before, 0, Relaxed, Relaxed).is_ok()
             {
-                self.wake(&mut rest);
+                return self.wake(rest);
             }
         }
     }
 
-    fn wake(&self, rest: &mut Rest) {
+    fn wake(&self, mut rest: MutexGuard<'_, Rest>) {
+        let was_escorting = self.escort.forbid();
         *rest = Rest { threads: 0, ended: rest.ended + 1 };
         self.over.notify_all();
+        drop(rest);
+        if was_escorting {
+            self.escort.end();
+        }
     }
 }
 
@@ -111,7 +128,7 @@ mod tests {
 
     /// Three readers of which a program has asked often enough.
     fn asked_by(asker: u32, look: Duration) -> Readers {
-        let readers = Readers { look, ..Readers::new(3) };
+        let readers = Readers { look, ..Readers::new(3, Escort::new(false)) };
         assert!((0..=ALONE).all(|_| !readers.count(asker)));
         readers
     }
@@ -150,7 +167,7 @@ mod tests {
 
     #[test]
     fn programs_that_take_turns_keep_all_at_work() {
-        let readers = Readers::new(3);
+        let readers = Readers::new(3, Escort::new(false));
         assert!((0..1_000).all(|request| !readers.count(1 + request / 10 % 2)));
     }
 }

@@ -9,6 +9,7 @@ use mfs::telemetry::metrics::MOUNT_REQUESTS_FAILED;
 use mfs::types::op::{HeldLock, LockKind};
 use mfs::types::{Attr, Errno, FileKind, InodeNo, LockOwner, SetTime, StatFs, Timestamp};
 
+use crate::escort::Company;
 use crate::fs::handle_map::Fh;
 use crate::fs::inode_map::InodeMap;
 use crate::fs::process::Asker;
@@ -45,6 +46,10 @@ pub(crate) trait Reply<T>: Send + 'static {
     fn succeed(self, value: T);
     /// It failed.
     fn fail(self, errno: fuser::Errno);
+    /// How many bytes of a file were read or written.
+    fn bytes(_value: &T) -> usize {
+        0
+    }
 }
 
 /// The answer to stat(2), by which programs see the numbers of files: those that they have in the kernel may be others.
@@ -62,9 +67,14 @@ pub(crate) struct XattrReply {
 }
 
 /// Sends the answer of the operation called `name`.
-pub(crate) fn finish<T>(name: &'static str, reply: impl Reply<T>, result: Result<T, Errno>) {
+pub(crate) fn finish<T, R: Reply<T>>(
+    name: &'static str,
+    company: Company,
+    reply: R,
+    result: Result<T, Errno>,
+) {
     match result {
-        Ok(value) => reply.succeed(value),
+        Ok(value) => company.answer(R::bytes(&value), || reply.succeed(value)),
         Err(errno) => {
             match errno {
                 // What a user must be told of is that something is wrong, not that a name is missing.
@@ -74,7 +84,7 @@ pub(crate) fn finish<T>(name: &'static str, reply: impl Reply<T>, result: Result
                 }
                 _ => tracing::trace!(operation = name, %errno, "answered with an error"),
             }
-            reply.fail(fuser::Errno::from_i32(errno.raw()));
+            company.answer(0, || reply.fail(fuser::Errno::from_i32(errno.raw())));
         }
     }
 }
@@ -97,8 +107,6 @@ replies! {
         Named::Found(attr, believed) => self.succeed((attr, believed)),
         Named::Absent(time) => self.entry_with_ttls(&TTL, &time, &NO_FILE, GENERATION),
     };
-    fuser::ReplyData, Bytes, |self, data| self.data(&data);
-    fuser::ReplyWrite, u32, |self, size| self.written(size);
     fuser::ReplyStatfs, StatFs, |self, s| self.statfs(
         s.blocks, s.blocks_free, s.blocks_available, s.files, s.files_free, s.block_size,
         s.name_max, s.fragment_size,
@@ -114,6 +122,34 @@ replies! {
         flags.set(fuser::FopenFlags::FOPEN_CACHE_DIR, opened.is_kept);
         self.opened(FileHandle(opened.fh.0), flags);
     };
+}
+
+impl Reply<Bytes> for fuser::ReplyData {
+    fn succeed(self, data: Bytes) {
+        self.data(&data);
+    }
+
+    fn fail(self, errno: fuser::Errno) {
+        self.error(errno);
+    }
+
+    fn bytes(data: &Bytes) -> usize {
+        data.len()
+    }
+}
+
+impl Reply<u32> for fuser::ReplyWrite {
+    fn succeed(self, size: u32) {
+        self.written(size);
+    }
+
+    fn fail(self, errno: fuser::Errno) {
+        self.error(errno);
+    }
+
+    fn bytes(size: &u32) -> usize {
+        *size as usize
+    }
 }
 
 impl Reply<(Attr, Duration)> for AttrReply<fuser::ReplyAttr> {

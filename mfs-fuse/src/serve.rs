@@ -42,6 +42,7 @@ pub fn serve(mut config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(mfs::sync::runtime_threads())
         .thread_name("mfs-mount")
+        .on_thread_start(mfs::scheduling::start_afresh)
         .enable_all()
         .build()
         .context("the threads of the mount could not be started")?;
@@ -58,6 +59,7 @@ pub fn serve(mut config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result
         flags: config.flags,
         backing_files: config.direct_access,
         guarded: true,
+        escort: config.escort,
     };
     let mount = KernelMount::begin(fs.clone(), &place, runtime.handle().clone())?;
     tracing::info!(mountpoint = %config.mountpoint.display(), "mounted");

@@ -21,6 +21,7 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 
 use crate::contain::Contained;
+use crate::escort::Escort;
 use crate::fs::inode_map::InodeMap;
 use crate::fs::pages::PageCache;
 use crate::fs::turns::Turns;
@@ -72,6 +73,9 @@ pub struct Place<'a> {
     pub backing_files: bool,
     /// Whether the mount gets a guardian; the program must be able to be one.
     pub guarded: bool,
+    /// Whether a program that works alone is served on its own processor. Threads of the runtime must begin with
+    /// [`mfs::scheduling::start_afresh`] then, or may stay on one.
+    pub escort: bool,
 }
 
 /// A mount that answers. Dropping it leaves the mount and its threads alone.
@@ -282,7 +286,7 @@ impl KernelMount {
         config.clone_fd = true;
         let guardian = place.guarded.then(|| guardian(&device, &own)).flatten();
         let other = device.try_clone().map_err(MountError::Device).map_err(detach)?;
-        let contained = Contained(inner, Readers::new(readers));
+        let contained = Contained(inner, Readers::new(readers, Escort::new(place.escort)));
         let session = Session::from_fd(contained, device, SessionACL::All, config)
             .map_err(MountError::Handshake)
             .map_err(detach)?;
@@ -407,6 +411,7 @@ mod tests {
             flags: MountFlags::NODEV,
             backing_files: false,
             guarded: false,
+            escort: true,
         };
         let mut pages = None;
         let mount = KernelMount::of(port, &place, |Notifying { device, own, kept }| {

@@ -91,7 +91,7 @@ pub use mounts::stand_among_descriptors;
 pub use one_go::in_one_go;
 pub use open_file::OpenFile;
 pub use pinned::InodeKey;
-pub use pool::Pool;
+pub use pool::{Pool, nearby};
 pub use shared_lock::SharedLock;
 pub use sys::{KernelHandle, open_by_handle};
 pub use tenant::Tenant;

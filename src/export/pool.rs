@@ -6,15 +6,17 @@
 //!
 //! Lock order: `Shared::queue` is a leaf.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread::{self, Thread};
+use std::thread;
 
 use tokio::sync::oneshot;
 
 use super::impersonate::keep_only_file_capabilities;
 use super::mounts::stand_among_descriptors;
+use crate::scheduling::{Thread, start_afresh};
 use crate::sync::{Mutex, MutexGuard};
 use crate::types::Errno;
 
@@ -37,11 +39,28 @@ struct Queue {
     jobs: VecDeque<Job>,
     threads: usize,
     /// Those that sleep, in the order in which they began to. Who wakes one takes it out.
-    idle: Vec<Thread>,
+    idle: Vec<(Thread, thread::Thread)>,
+    /// Who is pinned until it has woken.
+    pinned: Option<Thread>,
     closed: bool,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
+
+thread_local! {
+    static IS_BRIEF: Cell<bool> = const { Cell::new(false) };
+    /// One with real-time priority would keep the processor from the job for as long as it has work.
+    static IS_ORDINARY: bool = Thread::current().is_ordinary();
+}
+
+/// Submits a job that is brief, for a thread that has nothing to do after it. If no other job runs, it begins on this processor:
+/// to wake an idle one may take longer than the job (docs/OPTIMISATIONS.md).
+pub fn nearby<T>(submit: impl FnOnce() -> T) -> T {
+    IS_BRIEF.set(IS_ORDINARY.with(|is| *is));
+    let submitted = submit();
+    IS_BRIEF.set(false);
+    submitted
+}
 
 // === impl Pool ===
 
@@ -85,7 +104,11 @@ impl Pool {
         let shared = &self.0.0;
         let mut queue = shared.queue.lock();
         queue.jobs.push_back(Box::new(job));
-        if let Some(last) = queue.idle.pop() {
+        if let Some((thread, last)) = queue.idle.pop() {
+            let is_alone = queue.idle.len() + 1 == queue.threads;
+            if IS_BRIEF.take() && is_alone && thread.pin(rustix::thread::sched_getcpu()).is_ok() {
+                queue.pinned = Some(thread);
+            }
             drop(queue); // it may run at once, in place of this thread
             return last.unpark();
         }
@@ -110,7 +133,7 @@ impl Drop for Owner {
     fn drop(&mut self) {
         let mut queue = self.0.queue.lock();
         queue.closed = true;
-        queue.idle.drain(..).for_each(|idle| idle.unpark());
+        queue.idle.drain(..).for_each(|(_, idle)| idle.unpark());
     }
 }
 
@@ -118,19 +141,21 @@ impl Drop for Owner {
 
 impl Shared {
     fn work(&self) {
+        start_afresh();
         if let Err(errno) = keep_only_file_capabilities() {
             // It would serve with more rights than it needs: not a reason to stop, but to be known.
             tracing::warn!("a thread for file operations keeps all capabilities: {errno}");
         }
         stand_among_descriptors();
-        while let Some(job) = self.next() {
+        let this = Thread::current();
+        while let Some(job) = self.next(this) {
             if catch_unwind(AssertUnwindSafe(job)).is_err() {
                 tracing::error!("a file operation panicked; its caller gets an input/output error");
             }
         }
     }
 
-    fn next(&self) -> Option<Job> {
+    fn next(&self, this: Thread) -> Option<Job> {
         let mut queue = self.queue.lock();
         loop {
             if let Some(job) = queue.jobs.pop_front() {
@@ -140,11 +165,14 @@ impl Shared {
                 queue.threads -= 1;
                 return None;
             }
-            let this = thread::current();
-            queue.idle.push(this.clone());
+            queue.idle.push((this, thread::current()));
             // It may wake without a reason.
-            while queue.idle.iter().any(|idle| idle.id() == this.id()) {
+            while queue.idle.iter().any(|(idle, _)| *idle == this) {
                 MutexGuard::unlocked(&mut queue, thread::park);
+            }
+            // Before the job: what that begins would inherit it.
+            if queue.pinned.take_if(|pinned| *pinned == this).is_some() {
+                MutexGuard::unlocked(&mut queue, || this.unpin());
             }
         }
     }
@@ -193,6 +221,37 @@ mod tests {
             block_on(pool.run(|| Ok(thread::current().id()))).unwrap()
         };
         assert_eq!([worker(), worker(), worker()], [worker(); 3]);
+    }
+
+    #[test]
+    fn a_brief_job_begins_nearby_unless_another_runs() {
+        let this = Thread::current();
+        let all = this.processors().unwrap().count();
+        for (threads, is_brief, processors) in [(1, false, all), (2, true, all), (1, true, 1)] {
+            let pool = Pool::new(threads);
+            // This thread stands for one that sleeps.
+            let idle = vec![(this, thread::current())];
+            *pool.0.0.queue.lock() = Queue { threads, idle, ..Queue::default() };
+            let submit = || pool.submit(|| {});
+            if is_brief {
+                nearby(submit)
+            } else {
+                submit()
+            }
+            assert_eq!(this.processors().unwrap().count(), processors);
+        }
+        this.unpin();
+    }
+
+    #[test]
+    fn a_job_that_begins_nearby_may_run_anywhere() {
+        let (pool, (tell, told)) = (Pool::new(1), std::sync::mpsc::channel());
+        pool.submit(|| {});
+        while pool.0.0.queue.lock().idle.is_empty() {
+            thread::yield_now();
+        }
+        nearby(|| pool.submit(move || tell.send(Thread::current().processors().unwrap()).unwrap()));
+        assert_eq!(told.recv().unwrap(), Thread::current().processors().unwrap());
     }
 
     #[test]

@@ -228,6 +228,9 @@ metrics! {
     /// Requests of the kernel answered with EIO, ETIMEDOUT or EHOSTDOWN.
     MOUNT_REQUESTS_FAILED: Counter = "mfs_mount_requests_failed_total",
         Counter, Count, Stable, Mount;
+    /// Requests of the kernel answered on the processor of a program that works alone (the mount option `escort`).
+    MOUNT_REQUESTS_ESCORTED: Counter = "mfs_mount_requests_escorted_total",
+        Counter, Count, Experimental, Mount;
     /// Requests of the kernel not answered yet.
     MOUNT_REQUESTS_WAITING: Gauge = "mfs_mount_requests_waiting",
         Gauge, Count, Stable, Mount;

@@ -17,6 +17,7 @@ mod daemon_restart;
 mod descriptors;
 mod differential;
 mod direct;
+mod escort;
 mod features;
 mod figures;
 mod forming;

@@ -164,6 +164,7 @@ impl Mounted {
             flags: MountFlags::NODEV,
             backing_files: false,
             guarded: false,
+            escort: true,
         };
         let mount = KernelMount::of(Faulty(port), &place, |_| ()).expect("a mount");
         Self { dir, mount: Some(mount), _runtime: runtime }

@@ -84,6 +84,12 @@ impl MountedFs {
         done
     }
 
+    /// See [`OpenFile::has_own_locks`].
+    pub(crate) fn has_own_locks(&self, fh: Fh) -> bool {
+        let handle = self.handles.find(fh);
+        handle.as_deref().and_then(Handle::as_open).is_some_and(OpenFile::has_own_locks)
+    }
+
     /// Releases the range locks of an owner whose close(2) has failed, when what was written under them is at home.
     pub(super) async fn unlock_later(self: Arc<Self>, key: Key, ino: InodeNo, owner: LockOwner) {
         self.write_kept(key).await;

@@ -225,6 +225,11 @@ impl OpenFile {
         if self.described.get() == Some(&named) { fh.as_owner() } else { named }
     }
 
+    /// Whether it has ever asked for a lock that is its own, as by flock(2).
+    pub fn has_own_locks(&self) -> bool {
+        self.described.get().is_some()
+    }
+
     /// Whether it is a directory that was opened here alone.
     pub fn is_directory_here(&self) -> bool {
         matches!(&self.opener, Opener::Here(here) if here.is_directory())

@@ -1,6 +1,6 @@
 //! The process behind a request, as `/proc` shows it while the request is unanswered.
 //!
-//! Nothing is read after the reply: the kernel holds the asking thread in its system call until then, so what its files say cannot
+//! Nothing is read here after the reply: the kernel holds the asking thread in its system call until then, so what its files say cannot
 //! belong to another process of the same number. Nothing that gives rights is kept for the next request (`Lasting`).
 //!
 //! For READ, WRITE and FLUSH only `status` may be read. `stat`, `syscall`, `stack` and `ns` can take the lock under which execve(2) closes

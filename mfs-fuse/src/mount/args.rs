@@ -101,6 +101,7 @@ pub(super) fn parse(
         timeout: MountConfig::TIMEOUT,
         hard: false,
         parallel_dio: false,
+        escort: true,
         flags: MountConfig::FLAGS,
         runtime: paths::RUNTIME.into(),
         state: paths::STATE.into(),

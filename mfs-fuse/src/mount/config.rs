@@ -21,6 +21,8 @@ pub struct MountConfig {
     pub hard: bool,
     /// `parallel_dio`: writes with O_DIRECT within one file do not wait for each other.
     pub parallel_dio: bool,
+    /// `escort=1`: a program that works alone is served on its own processor.
+    pub escort: bool,
     /// What the kernel itself is told.
     pub flags: MountFlags,
     /// Where mfsd's socket lies.

@@ -52,11 +52,7 @@ pub(super) const OPTIONS: &[OptionWord] = &[
         "0|1",
         "1: files whose home is this node are used directly, at local speed; 0: through mfsd",
         |config, value| {
-            config.direct_access = match value {
-                "0" => false,
-                "1" => true,
-                _ => return Err("dfsa is 0 or 1".to_owned()),
-            };
+            config.direct_access = switch("dfsa", value)?;
             Ok(())
         },
     ),
@@ -97,6 +93,15 @@ pub(super) const OPTIONS: &[OptionWord] = &[
             config.parallel_dio = true;
             Ok(())
         }),
+    ),
+    valued(
+        "escort",
+        "0|1",
+        "1: a program that works alone is served on its own processor (default)",
+        |config, value| {
+            config.escort = switch("escort", value)?;
+            Ok(())
+        },
     ),
     valued("runtime", "DIR", "where mfsd's socket lies (default /run/mfs)", |config, value| {
         config.runtime = directory("runtime", value)?;
@@ -183,6 +188,14 @@ pub(super) fn apply(config: &mut MountConfig, words: &str, sloppy: bool) -> Resu
     Ok(())
 }
 
+fn switch(name: &str, value: &str) -> Result<bool, String> {
+    match value {
+        "0" => Ok(false),
+        "1" => Ok(true),
+        _ => Err(format!("{name} is 0 or 1")),
+    }
+}
+
 /// The options in one line.
 pub(super) fn known() -> String {
     let words: Vec<_> =
@@ -232,6 +245,7 @@ mod tests {
             ("dfsa=", "needs a value"),
             ("dfsa=2", "dfsa is 0 or 1"),
             ("dfsa=-1", "dfsa is 0 or 1"),
+            ("escort=no", "escort is 0 or 1"),
             ("timeo=0", "1 to 3600"),
             ("timeo=99999999999999999999", "1 to 3600"),
             ("timeo=1.5", "1 to 3600"),

@@ -284,6 +284,11 @@ async fn drain(stream: Arc<StreamHold>, responder: Responder) {
     }
 }
 
+/// Whether it neither brings nor asks for more than a few pages. With an open the contents of its file may come.
+pub(super) fn is_small(request: &Request) -> bool {
+    cost(request) <= 8 * Share::UNIT && !matches!(request.operation, Operation::Open(_))
+}
+
 /// Bytes that a request holds until its answer has left: what it brings, and what it asks for.
 fn cost(request: &Request) -> usize {
     let groups = request.caller.groups.len() * size_of::<u32>();

@@ -488,7 +488,10 @@ pub(super) fn apart(work: impl FnOnce() + Send + 'static) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(work)),
         // A thread that reads requests: it would wait for the READ that it has yet to answer.
-        Err(_) => drop(std::thread::spawn(work)),
+        Err(_) => drop(std::thread::spawn(|| {
+            mfs::scheduling::start_afresh();
+            work();
+        })),
     }
 }
 

@@ -70,6 +70,7 @@ impl Mounted {
             flags: MountFlags::NODEV,
             backing_files: data == Data::Passed,
             guarded: false,
+            escort: true,
         };
         let mount = KernelMount::begin(Arc::clone(&fs), &place, runtime.handle().clone());
         Self { dir, mount: Some(mount.expect("a mount")), runtime: Some(runtime) }

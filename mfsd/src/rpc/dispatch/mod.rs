@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use mfs::clock;
 use mfs::eager;
-use mfs::export::in_one_go;
+use mfs::export::{in_one_go, nearby};
 use mfs::failpoint::{self, Point};
 use mfs::lease::Touch;
 use mfs::sync::Mutex;
@@ -136,6 +136,7 @@ impl<T: Tree> Dispatch<T> {
             ));
         }
         let until = request.deadline.map(|left| clock::now() + left);
+        let is_brief = super::stream::is_small(&request);
         let named = Named::of(session, &request);
         let mut operation = request.operation;
         let releases = session.release(request.released);
@@ -175,7 +176,8 @@ impl<T: Tree> Dispatch<T> {
             head: None,
         };
         let job = job.unless_read_in_place();
-        let is_submitted = job.is_some_and(|job| job.unless_convoyed().is_none_or(Job::line_up));
+        let go_on = || job.is_some_and(|job| job.unless_convoyed().is_none_or(Job::line_up));
+        let is_submitted = if is_brief { nearby(go_on) } else { go_on() };
         self.close_meanwhile(session, releases && !is_submitted);
     }
 
