@@ -52,6 +52,8 @@ pub enum Point {
     Preload,
     /// A mount has taken a request for attributes; the operation is `Own` if one of its threads waits for those of a file.
     GetAttr,
+    /// A mount has taken a request for the target of a symbolic link.
+    ReadLink,
     /// The home of a job that moves is about to tell the new node to let it go.
     LetGo,
 }
@@ -143,7 +145,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 19] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -161,6 +163,7 @@ impl Point {
         Self::Tell,
         Self::Preload,
         Self::GetAttr,
+        Self::ReadLink,
         Self::LetGo,
     ];
 
@@ -190,6 +193,7 @@ impl fmt::Display for Point {
             Self::Tell => "tell",
             Self::Preload => "preload",
             Self::GetAttr => "getattr",
+            Self::ReadLink => "readlink",
             Self::LetGo => "let-go",
         })
     }

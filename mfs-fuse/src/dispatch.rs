@@ -92,6 +92,7 @@ impl fuser::Filesystem for Port {
     }
 
     fn readlink(&self, r: &fuser::Request, number: INodeNo, reply: fuser::ReplyData) {
+        mfs::failpoint::reach(mfs::failpoint::Point::ReadLink, || "");
         let (asker, ino) = (asker(r), ino(number));
         if let Some(target) = self.fs.target_at_once(asker, ino) {
             return Self::answer_known("readlink", reply, Ok(target));

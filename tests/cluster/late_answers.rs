@@ -1,8 +1,9 @@
 //! Answers of a home that arrive late, when the kernel that gets them has been told something newer; or never.
 
+use std::thread;
 use std::time::Duration;
 
-use mfs_tests::{Setup, eventually};
+use mfs_tests::{Cluster, Setup, eventually};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -47,6 +48,72 @@ fn a_late_answer_cuts_no_mapping_short() {
         let ended = loader.wait().expect("it is a child");
         assert!(ended.success(), "{operation}: {ended}");
     }
+}
+
+/// A cluster in which n3 holds back its answers to two mkdir(2), and leases to n1 what is in /data.
+fn with_held_mkdirs() -> Cluster {
+    let cluster = Setup::nodes(3).up();
+    let [n1, n3] = [1, 3].map(|number| cluster.node(number));
+    n3.run("cd /data && mkdir -p a/b && touch a/f && ln -s a/f link && mkfifo /run/mfs/go-on");
+    n3.kill_daemon();
+    n3.start_failing("reply:MakeDir@2=hold,reply:MakeDir=hold");
+    eventually("n3 gives leases", LONG, || {
+        n1.try_run("ls /mfs/n3/data && mfs why /mfs/n3/data --json").stdout.contains("directory")
+    });
+    cluster
+}
+
+/// What a program of n1 prints by its `last` line. After its `first` it keeps /data and /data/a locked by those mkdir(2), so its kernel cannot
+/// be told of the `moves` of n2. These are followed by `then`.
+fn after_moves(cluster: &Cluster, [first, moves, last]: [&str; 3], then: impl FnOnce()) -> String {
+    let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
+    // A name that is younger than a second stays in doubt anyway. In a quiet directory all would wait until the kernel forgets that d is missing.
+    let program = format!(
+        "import os, threading, time
+os.chdir('/mfs/n3/data'); {first}; time.sleep(1.1); os.mknod('new'); os.stat('.')
+makers = [threading.Thread(target=os.mkdir, args=[name]) for name in ['a/d', 'd']]
+for maker in makers: maker.start(); time.sleep(0.2)
+print('begun', flush=True); input(); {last}"
+    );
+    n1.run_paused(&program, &[], || {
+        let held = || n3.run("cat /run/mfs/mfsd.log").matches("fail point").count();
+        eventually("both are made", LONG, || held() == 2);
+        n2.run(&format!("cd /mfs/n3/data && {moves}"));
+        then();
+    })
+}
+
+/// The kernel passes the old name, and is told of it before the mount comes to the question for the target.
+#[test]
+fn a_moved_link_is_not_followed_by_who_has_just_passed_its_name() {
+    let cluster = with_held_mkdirs();
+    let [n1, n3] = [1, 3].map(|number| cluster.node(number));
+    let slowly = ["readlink=lag"; 10].join(",");
+    n1.run(&format!("umount /mfs && MFS_FAIL={slowly} mount /mfs"));
+    let go_on = || {
+        // On a very slow machine the name has run out by then, and nobody asks for the target.
+        n1.try_run(
+            "timeout 3 sh -c 'until grep -q readlink /run/mfs/mfs-fuse.log; do sleep 0.02; done'",
+        );
+        n3.run("echo >/run/mfs/go-on");
+    };
+    let steps = ["os.lstat('link')", "mv link moved", "print(os.path.exists('link'))"];
+    let is_followed =
+        thread::scope(|scope| after_moves(&cluster, steps, || _ = scope.spawn(go_on)));
+    assert_eq!(is_followed, "False");
+}
+
+/// The kernel goes along a path twice at most, so it must not be sent back for each of them.
+#[test]
+fn directories_whose_old_names_have_expired_late_are_passed_together() {
+    let cluster = with_held_mkdirs();
+    let steps = [
+        "b = os.open('a/b', os.O_RDONLY)",
+        "mv a/b a/y && mv a x",
+        "[maker.join() for maker in makers]; time.sleep(1); print(os.stat('../f', dir_fd=b).st_size)",
+    ];
+    let go_on = || _ = cluster.node(3).run("echo >/run/mfs/go-on");
+    assert_eq!(after_moves(&cluster, steps, go_on), "0");
 }
 
 /// The home has written what a close has brought, and is given up before it can say so: the mount writes it again.

@@ -12,7 +12,7 @@ use mfs::clock::since_boot;
 use mfs::types::{Errno, InodeNo, op};
 use tokio::task::JoinHandle;
 
-use super::cache::{NamedAt, NodeCache, Reached};
+use super::cache::{NamedAt, NodeCache, Reached, Told};
 use super::inode_map::Subject;
 use super::process::Asker;
 use super::{MountedFs, Request};
@@ -66,7 +66,10 @@ impl MountedFs {
         if since == Duration::MAX && is_directory() && self.is_doubtful(request.asker, ino) {
             self.has_passed(request.asker, ino);
         }
-        let doubts = cache.doubts(since_boot(), home, since);
+        let mut doubts = cache.doubts(since_boot(), home, since);
+        if let Some(sent_back) = self.sent_back_at(request.asker) {
+            doubts.retain(|at| !cache.had_expired(sent_back, home, at));
+        }
         if doubts.is_empty() || self.inodes.is_beside(ino) || !request.asker.goes_by_path() {
             return Ok(());
         }
@@ -79,9 +82,10 @@ impl MountedFs {
         if elsewhere.is_empty() {
             return Ok(());
         }
+        elsewhere.retain(|at| !cache.had_expired(since_boot(), home, at));
         // Who renames a directory has locked the one it is in.
-        if !request.asker.is_in_rename() {
-            self.expire(&cache, home, elsewhere).await;
+        if !elsewhere.is_empty() && !request.asker.is_in_rename() {
+            self.expire(&cache, home, elsewhere, Told::Late).await;
         }
         self.unless_missed(request.asker, ino, Err(Errno::Stale))
     }
@@ -123,9 +127,9 @@ impl MountedFs {
     }
 
     /// Has the kernel ask before it finds a file by these names again, and waits for a moment until it does.
-    async fn expire(&self, cache: &Arc<NodeCache>, home: InodeNo, names: Vec<NamedAt>) {
+    async fn expire(&self, cache: &Arc<NodeCache>, home: InodeNo, names: Vec<NamedAt>, told: Told) {
         // It goes on by itself.
-        let _ = tokio::time::timeout(PATIENCE, self.begin_expiry(cache, home, names)).await;
+        let _ = tokio::time::timeout(PATIENCE, self.begin_expiry(cache, home, names, told)).await;
     }
 
     fn begin_expiry(
@@ -133,11 +137,12 @@ impl MountedFs {
         cache: &Arc<NodeCache>,
         home: InodeNo,
         names: Vec<NamedAt>,
+        told: Told,
     ) -> JoinHandle<()> {
         let (pages, cache) = (Arc::clone(&self.cache.pages), Arc::clone(cache));
         let expire = move || {
             pages.expire(&names.iter().map(NamedAt::known).collect::<Vec<_>>());
-            cache.has_expired(since_boot(), home, &names);
+            cache.has_expired(since_boot(), (home, &names), told);
         };
         tokio::task::spawn_blocking(expire)
     }
@@ -146,7 +151,7 @@ impl MountedFs {
     /// and takes its belief along to the new one, which no later recall would end. Does not wait: the renaming has the directory locked.
     pub(super) fn expire_unleased(&self, cache: &Arc<NodeCache>, home: InodeNo, at: NamedAt) {
         if cache.attr_if_held(since_boot(), home).is_none() && cache.believed(home).contains(&at) {
-            drop(self.begin_expiry(cache, home, vec![at]));
+            drop(self.begin_expiry(cache, home, vec![at], Told::InTime));
         }
     }
 
@@ -168,9 +173,9 @@ impl MountedFs {
         let locked = &self.cache.pages.locked;
         let _hold = locked.hold(from.parent);
         if elsewhere.iter().any(|at| locked.has(at.parent)) {
-            drop(self.begin_expiry(cache, home, elsewhere));
+            drop(self.begin_expiry(cache, home, elsewhere, Told::Late));
         } else {
-            self.expire(cache, home, elsewhere).await;
+            self.expire(cache, home, elsewhere, Told::InTime).await;
         }
     }
 
@@ -180,7 +185,7 @@ impl MountedFs {
         let cache = self.cache.node(node);
         let names = cache.believed(home);
         if !names.is_empty() {
-            self.expire(&cache, home, names).await;
+            self.expire(&cache, home, names, Told::InTime).await;
         }
     }
 }

@@ -138,11 +138,8 @@ impl MountedFs {
             Some(parent) if found.is_zero() => cache.follow(since_boot(), parent, home),
             Some(_) | None => found,
         };
-        // The answer to a lookup has room for one number: where programs see another one, the kernel asks for it. It asks, too,
-        // as long as it may find the file by a name that leads elsewhere by now: then it hears of that.
-        let may_lend = attr.ino == self.inodes.shown(attr.ino)
-            && !self.is_read_past(&attr)
-            && cache.doubts(since_boot(), home, Duration::ZERO).is_empty();
+        // The answer to a lookup has room for one number: where programs see another one, the kernel asks for it.
+        let may_lend = attr.ino == self.inodes.shown(attr.ino) && !self.is_read_past(&attr);
         match may_lend.then(|| cache.lend(since_boot(), home, attr.ino)).flatten() {
             Some((latest, time)) => {
                 if latest.size < attr.size {
@@ -234,7 +231,7 @@ impl MountedFs {
     pub fn lend_if_held(&self, attr: Attr) -> (Attr, Duration) {
         let lend = |(node, home)| {
             let (cache, now) = (self.cache.node(node), since_boot());
-            if self.is_read_past(&attr) || !cache.doubts(now, home, Duration::ZERO).is_empty() {
+            if self.is_read_past(&attr) {
                 return None;
             }
             let (held, time) = cache.lend(now, home, attr.ino)?;

@@ -107,9 +107,20 @@ impl Misses {
         miss.files.iter().find(|(missed, _)| *missed == file).map(|(_, at)| *at)
     }
 
+    /// When a thread has missed last, if that was not long ago.
+    fn at(&self, thread: u32) -> Option<Duration> {
+        if !self.any.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.by_thread
+            .lock()
+            .get(&thread)
+            .map(|miss| miss.at)
+            .filter(|at| since_boot() < *at + SOON)
+    }
+
     fn has_missed(&self, thread: u32) -> bool {
-        self.any.load(Ordering::Relaxed)
-            && self.by_thread.lock().get(&thread).is_some_and(|miss| since_boot() < miss.at + SOON)
+        self.at(thread).is_some()
     }
 
     fn end(&self, thread: u32) {
@@ -129,6 +140,11 @@ impl MountedFs {
     /// from memory, and its home is to keep it.
     pub(crate) fn has_missed(&self, asker: Asker) -> bool {
         self.misses.has_missed(asker.tid)
+    }
+
+    /// When that was: whatever it comes to now, it has begun its way since.
+    pub(super) fn sent_back_at(&self, asker: Asker) -> Option<Duration> {
+        self.misses.at(asker.tid)
     }
 
     /// What became of that for which a name was looked up; notes it if the file `ino` is gone.

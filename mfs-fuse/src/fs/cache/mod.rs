@@ -59,7 +59,7 @@ pub use self::change::Changing;
 pub use self::deferred::Deferred;
 use self::handles::HandleRecall;
 pub(super) use self::medium::{Allowance, fits_opening, is_medium, may_end_medium};
-pub use self::names::NamedAt;
+pub use self::names::{NamedAt, Told};
 use self::node::Outstanding;
 pub use self::node::{Collecting, NodeCache, Reached};
 pub(super) use self::order::Entries;

@@ -45,6 +45,9 @@ const FEW: usize = 16;
 /// How long after it was told of a name the kernel has taken note of that for sure, unless the machine is very busy.
 const TAKEN: Duration = Duration::from_secs(1);
 
+/// How long it takes at most from the kernel's going by a name until its request is looked at here, unless the machine is very busy.
+const UNDER_WAY: Duration = Duration::from_secs(2);
+
 /// A name in a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedAt {
@@ -54,6 +57,15 @@ pub struct NamedAt {
     pub home: InodeNo,
     /// What the file is called there.
     pub name: FileName,
+}
+
+/// When the kernel has taken note that it is to look up a name anew.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Told {
+    /// Before the call that changes the name has returned: who has gone by it so far was there first.
+    InTime,
+    /// After that. A thread may have gone by the name just before, whose request is still to come.
+    Late,
 }
 
 /// The files of one node, by their numbers there.
@@ -80,6 +92,8 @@ struct Believed {
     is_placed: bool,
     /// By the monotonic clock: the kernel does not count while the machine sleeps, as leases do.
     until: Instant,
+    /// When the kernel has ceased to go by it, if that was [`Told::Late`].
+    expired: Option<Duration>,
 }
 
 // === impl NamedAt ===
@@ -137,6 +151,24 @@ impl Names {
         names.push(believed);
     }
 
+    /// The kernel asks before it goes by these names again.
+    fn expire(
+        &mut self,
+        (now, awake): (Duration, Instant),
+        (file, expired): (InodeNo, &[NamedAt]),
+        told: Told,
+    ) {
+        let Some(names) = self.files.get_mut(&file) else { return };
+        names.retain(|name| {
+            // A thread that was told of it just before may have made the kernel believe it since.
+            if !expired.contains(&name.at) || now < name.since + TAKEN || name.expired.is_some() {
+                return true;
+            }
+            (name.expired, name.until) = (Some(now), name.until.min(awake + UNDER_WAY));
+            told == Told::Late
+        });
+    }
+
     /// The kernel itself has given the file another name, or none. Where the home shows the directory at a second place the kernel
     /// has the old name still, which stays here to be doubted.
     fn renamed(&mut self, file: InodeNo, from: &NamedAt, to: Option<&NamedAt>) {
@@ -148,11 +180,12 @@ impl Names {
             self.by_name.remove(&old);
         }
         self.by_name.extend(new.map(|new| (new, file)));
+        let is_it = |name: &Believed| name.at == *from && name.expired.is_none();
         match to {
-            Some(to) => names.iter_mut().filter(|name| name.at == *from).for_each(|name| {
+            Some(to) => names.iter_mut().filter(|name| is_it(name)).for_each(|name| {
                 name.at = to.clone();
             }),
-            None => names.retain(|name| name.at != *from),
+            None => names.retain(|name| !is_it(name)),
         }
     }
 }
@@ -178,7 +211,7 @@ impl NodeCache {
         let (time, stamp) = (holder.left(now).min(LONGEST), holder.stamp());
         let awake = clock::now();
         let (is_placed, until) = (self.is_placed(now, (holder, memory), file), awake + time + LATE);
-        names.add(awake, file, Believed { at, since: now, stamp, is_placed, until });
+        names.add(awake, file, Believed { at, since: now, stamp, is_placed, until, expired: None });
         time
     }
 
@@ -190,8 +223,17 @@ impl NodeCache {
         file: InodeNo,
         since: Duration,
     ) -> Vec<NamedAt> {
-        let mut inner = self.inner.lock();
-        let Inner { holder, memory, names, .. } = &mut *inner;
+        self.doubts_in(&mut self.inner.lock(), now, file, since)
+    }
+
+    /// The same for who has the lock.
+    pub(super) fn doubts_in(
+        &self,
+        Inner { holder, memory, names, .. }: &mut Inner,
+        now: Duration,
+        file: InodeNo,
+        since: Duration,
+    ) -> Vec<NamedAt> {
         let Some(names) = names.files.get_mut(&file) else { return Vec::new() };
         let is_kept = |name: &Believed| {
             let has_kept = |lease| holder.has_kept(now, name.stamp, file, lease);
@@ -238,9 +280,11 @@ impl NodeCache {
     }
 
     /// [`Self::has_expired`], for another thread.
-    pub(super) fn on_expiry(self: &Arc<Self>) -> impl Fn(InodeNo, &NamedAt) + use<> {
+    pub(super) fn on_expiry(self: &Arc<Self>) -> impl Fn(InodeNo, &NamedAt, Told) + use<> {
         let cache = Arc::clone(self);
-        move |file, at| cache.has_expired(clock::since_boot(), file, std::slice::from_ref(at))
+        move |file, at, told| {
+            cache.has_expired(clock::since_boot(), (file, std::slice::from_ref(at)), told)
+        }
     }
 
     /// The names of a file that are this name at other places of its directory (bind mounts).
@@ -323,11 +367,20 @@ impl NodeCache {
     }
 
     /// The kernel was made to ask before it finds a file by these names again.
-    pub(in crate::fs) fn has_expired(&self, now: Duration, file: InodeNo, expired: &[NamedAt]) {
-        let mut inner = self.inner.lock();
-        let Some(names) = inner.names.files.get_mut(&file) else { return };
-        // A thread that was told of it just before may have made the kernel believe it since.
-        names.retain(|name| !expired.contains(&name.at) || now < name.since + TAKEN);
+    pub(in crate::fs) fn has_expired(
+        &self,
+        now: Duration,
+        names: (InodeNo, &[NamedAt]),
+        told: Told,
+    ) {
+        self.inner.lock().names.expire((now, clock::now()), names, told);
+    }
+
+    /// Whether the kernel had ceased to go by a name that is in doubt at that `time`.
+    pub(in crate::fs) fn had_expired(&self, time: Duration, file: InodeNo, at: &NamedAt) -> bool {
+        let names = &self.inner.lock().names;
+        let mut same = names.files.get(&file).into_iter().flatten().filter(|name| name.at == *at);
+        same.all(|name| name.expired.is_some_and(|expired| expired < time))
     }
 
     /// The kernel has moved a name of a file, or with `None` removed it.
@@ -373,7 +426,8 @@ mod tests {
 
     fn believed(name: &'static str, now: Instant) -> Believed {
         let stamp = Holder::default().stamp();
-        Believed { at: at(name), since: SECOND, stamp, is_placed: false, until: now + SECOND }
+        let until = now + SECOND;
+        Believed { at: at(name), since: SECOND, stamp, is_placed: false, until, expired: None }
     }
 
     #[test]
@@ -389,6 +443,33 @@ mod tests {
         names.renamed(file, &at("f"), None);
         assert_eq!(of(&names, now), [at("h")]);
         assert_eq!(of(&names, now + SECOND), []);
+    }
+
+    #[test]
+    fn a_name_that_has_expired_late_is_known_while_requests_may_be_under_way() {
+        let (file, now, old) = (InodeNo::FIRST, clock::now(), SECOND + TAKEN);
+        for (at_time, told, known) in [
+            (SECOND, Told::InTime, [1, 1]),
+            (SECOND, Told::Late, [1, 1]),
+            (old, Told::InTime, [0, 0]),
+            (old, Told::Late, [1, 0]),
+        ] {
+            let mut names = Names::default();
+            names.add(now, file, Believed { until: now + LONGEST, ..believed("f", now) });
+            names.expire((at_time, now), (file, &[at("f")]), told);
+            assert_eq!([now, now + UNDER_WAY].map(|then| names.of(then, file).count()), known);
+        }
+    }
+
+    #[test]
+    fn it_is_known_though_the_name_is_removed_or_expires_again_meanwhile() {
+        let (mut names, file, now) = (Names::default(), InodeNo::FIRST, clock::now());
+        names.add(now, file, believed("f", now));
+        for told in [Told::Late, Told::InTime] {
+            names.expire((SECOND + TAKEN, now), (file, &[at("f")]), told);
+        }
+        names.renamed(file, &at("f"), None);
+        assert_eq!(names.of(now, file).count(), 1);
     }
 
     #[test]

@@ -356,13 +356,15 @@ impl NodeCache {
     }
 
     /// Attributes of a file that the kernel may believe for so long, unless it is told to ask again for the file of
-    /// this number.
+    /// this number. Not while it may find the file by a name that leads elsewhere: it would ask nothing, and never hear of that.
     pub fn lend(&self, now: Duration, ino: InodeNo, number: InodeNo) -> Option<(Attr, Duration)> {
         if !self.is_granting() {
             return None;
         }
         let mut inner = self.inner.lock();
-        if !inner.holder.holds(now, ino, Leases::ATTRIBUTES) {
+        if !inner.holder.holds(now, ino, Leases::ATTRIBUTES)
+            || !self.doubts_in(&mut inner, now, ino, Duration::ZERO).is_empty()
+        {
             return None;
         }
         let attr = inner.memory.attr(ino)?;

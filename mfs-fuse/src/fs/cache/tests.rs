@@ -554,6 +554,17 @@ fn a_name_outlasts_the_lease_of_its_directory_but_not_that_of_its_file() {
 }
 
 #[test]
+fn attributes_are_not_lent_while_a_name_is_in_doubt() {
+    let node = node(true);
+    look_up(&node, "a", Ok(entry(2, 7)));
+    node.let_find(NOW, ino(2), NamedAt { parent: ino(1), home: ino(1), name: name("a") });
+    node.recall(NOW, &[(ino(1), BOTH), (ino(2), Leases::ATTRIBUTES)]);
+    look_up(&node, "b", Ok(entry(2, 7)));
+    assert!(node.attr(NOW, ino(2)).is_some());
+    assert_eq!(node.lend(NOW, ino(2), ino(20)), None);
+}
+
+#[test]
 fn the_name_of_a_directory_is_in_no_doubt_while_its_place_is_kept() {
     let moved = Leases::ATTRIBUTES | Leases::PLACE;
     for (kind, more, recalled, doubts) in [

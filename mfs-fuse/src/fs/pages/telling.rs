@@ -1,6 +1,8 @@
 //! What the kernel is told without being asked: to ask again for attributes, to look up names anew, to read ahead.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use mfs::failpoint::{self, Point};
@@ -10,7 +12,7 @@ use rustix::fs::Advice;
 use super::expiry::Expiry;
 use super::file::Range;
 use super::{Pages, apart};
-use crate::fs::cache::NamedAt;
+use crate::fs::cache::{NamedAt, Told};
 
 /// How long the kernel takes, as a rule, until it has a file that it was answered with.
 const TAKING_IN: Duration = Duration::from_micros(50);
@@ -91,12 +93,12 @@ impl Pages {
     }
 
     /// Has the kernel ask for attributes again and look up the names of these files, and then does `then`, which does not
-    /// wait for busy directories. `expired` is called for each name when it is looked up for sure.
+    /// wait for busy directories. `expired` is called for each name when it is looked up for sure: late, if that is after `then`.
     pub fn forget(
         self: &Arc<Self>,
         numbers: Vec<InodeNo>,
         names: Vec<(InodeNo, NamedAt)>,
-        expired: impl Fn(InodeNo, &NamedAt) + Send + Sync + 'static,
+        expired: impl Fn(InodeNo, &NamedAt, Told) + Send + Sync + 'static,
         then: impl FnOnce() + Send + 'static,
     ) {
         if names.is_empty() {
@@ -106,9 +108,15 @@ impl Pages {
         apart(move || {
             pages.insist(numbers);
             let locked = pages.locked.clone();
+            let is_over = Arc::new(AtomicBool::new(false));
+            let is_late = Arc::clone(&is_over);
             let expire = move |(file, at): &(InodeNo, NamedAt)| {
                 pages.expire(&[at.known()]);
-                expired(*file, at);
+                expired(*file, at, if is_late.load(SeqCst) { Told::Late } else { Told::InTime });
+            };
+            let then = move || {
+                is_over.store(true, SeqCst);
+                then();
             };
             Expiry::run(names.into_iter().map(|name| (name.1.parent, name)), locked, expire, then);
         });
