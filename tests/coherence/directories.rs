@@ -11,6 +11,7 @@ cases! {
         a_replaced_component_leads_to_the_new_tree,
         a_renamed_ancestor_takes_its_tree_along,
         a_working_directory_moves_with_its_ancestor,
+        the_way_up_leads_through_directories_that_were_all_renamed,
         a_removed_working_directory_takes_no_files,
         a_removed_working_directory_is_empty,
         an_open_directory_that_was_removed_shows_its_changes,
@@ -62,6 +63,20 @@ fn a_working_directory_moves_with_its_ancestor(two: &Two<'_>) {
     assert_eq!(two.b.stat("./..").unwrap().ino, two.b.stat("e").unwrap().ino);
     let own = format!("{}/e/sub", two.b.base);
     two.b.sees(Ok(own), super::actor::Actor::working_directory);
+}
+
+fn the_way_up_leads_through_directories_that_were_all_renamed(two: &Two<'_>) {
+    for directory in ["a", "a/b", "a/b/c"] {
+        two.maker().mkdir(directory).unwrap();
+    }
+    two.given("a/f", b"text");
+    // What has just been changed is not leased for a second.
+    std::thread::sleep(std::time::Duration::from_millis(1_200));
+    two.b.chdir("a/b/c").unwrap();
+    for (from, to) in [("a/b/c", "a/b/z"), ("a/b", "a/y"), ("a", "x")] {
+        two.a.rename(from, to).unwrap();
+    }
+    assert_eq!(two.b.text("./../../f").unwrap(), "text");
 }
 
 fn a_removed_working_directory_takes_no_files(two: &Two<'_>) {

@@ -67,7 +67,8 @@ impl MountedFs {
             self.has_passed(request.asker, ino);
         }
         let mut doubts = cache.doubts(since_boot(), home, since);
-        if let Some(sent_back) = self.sent_back_at(request.asker) {
+        // One path may pass several such directories, by `..`, and is gone along twice at most.
+        if let Some(sent_back) = self.sent_back_at(request.asker).filter(|_| is_directory()) {
             doubts.retain(|at| !cache.had_expired(sent_back, home, at));
         }
         if doubts.is_empty() || self.inodes.is_beside(ino) || !request.asker.goes_by_path() {
@@ -82,7 +83,7 @@ impl MountedFs {
         if elsewhere.is_empty() {
             return Ok(());
         }
-        elsewhere.retain(|at| !cache.had_expired(since_boot(), home, at));
+        elsewhere.retain(|at| !cache.is_over(home, at));
         // Who renames a directory has locked the one it is in.
         if !elsewhere.is_empty() && !request.asker.is_in_rename() {
             self.expire(&cache, home, elsewhere, Told::Late).await;

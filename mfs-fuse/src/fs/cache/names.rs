@@ -92,8 +92,10 @@ struct Believed {
     is_placed: bool,
     /// By the monotonic clock: the kernel does not count while the machine sleeps, as leases do.
     until: Instant,
-    /// When the kernel has ceased to go by it, if that was [`Told::Late`].
+    /// When the kernel was first told to go by it no more.
     expired: Option<Duration>,
+    /// It does not for sure. That was [`Told::Late`], or the name would be forgotten.
+    is_over: bool,
 }
 
 // === impl NamedAt ===
@@ -112,6 +114,10 @@ impl Names {
     pub(super) fn of(&self, now: Instant, file: InodeNo) -> impl Iterator<Item = &NamedAt> {
         let names = self.files.get(&file).into_iter().flatten();
         names.filter(move |name| name.until > now).map(|name| &name.at)
+    }
+
+    fn all_at(&self, file: InodeNo, at: &NamedAt, test: impl Fn(&Believed) -> bool) -> bool {
+        self.files.get(&file).into_iter().flatten().filter(|name| name.at == *at).all(test)
     }
 
     /// Frees the room of those that are over.
@@ -160,11 +166,15 @@ impl Names {
     ) {
         let Some(names) = self.files.get_mut(&file) else { return };
         names.retain(|name| {
-            // A thread that was told of it just before may have made the kernel believe it since.
-            if !expired.contains(&name.at) || now < name.since + TAKEN || name.expired.is_some() {
+            if !expired.contains(&name.at) || name.is_over {
                 return true;
             }
-            (name.expired, name.until) = (Some(now), name.until.min(awake + UNDER_WAY));
+            name.expired.get_or_insert(now);
+            // A thread that was told of it just before may have made the kernel believe it since.
+            if now < name.since + TAKEN {
+                return true;
+            }
+            (name.is_over, name.until) = (true, name.until.min(awake + UNDER_WAY));
             told == Told::Late
         });
     }
@@ -180,10 +190,10 @@ impl Names {
             self.by_name.remove(&old);
         }
         self.by_name.extend(new.map(|new| (new, file)));
-        let is_it = |name: &Believed| name.at == *from && name.expired.is_none();
+        let is_it = |name: &Believed| name.at == *from && !name.is_over;
         match to {
             Some(to) => names.iter_mut().filter(|name| is_it(name)).for_each(|name| {
-                name.at = to.clone();
+                (name.at, name.expired) = (to.clone(), None);
             }),
             None => names.retain(|name| !is_it(name)),
         }
@@ -211,7 +221,11 @@ impl NodeCache {
         let (time, stamp) = (holder.left(now).min(LONGEST), holder.stamp());
         let awake = clock::now();
         let (is_placed, until) = (self.is_placed(now, (holder, memory), file), awake + time + LATE);
-        names.add(awake, file, Believed { at, since: now, stamp, is_placed, until, expired: None });
+        names.add(
+            awake,
+            file,
+            Believed { at, since: now, stamp, is_placed, until, expired: None, is_over: false },
+        );
         time
     }
 
@@ -376,11 +390,15 @@ impl NodeCache {
         self.inner.lock().names.expire((now, clock::now()), names, told);
     }
 
-    /// Whether the kernel had ceased to go by a name that is in doubt at that `time`.
+    /// Whether the kernel had been told of a name that is in doubt at that `time`.
     pub(in crate::fs) fn had_expired(&self, time: Duration, file: InodeNo, at: &NamedAt) -> bool {
-        let names = &self.inner.lock().names;
-        let mut same = names.files.get(&file).into_iter().flatten().filter(|name| name.at == *at);
-        same.all(|name| name.expired.is_some_and(|expired| expired < time))
+        let was_told = |name: &Believed| name.expired.is_some_and(|expired| expired < time);
+        self.inner.lock().names.all_at(file, at, was_told)
+    }
+
+    /// Whether it need not be told once more.
+    pub(in crate::fs) fn is_over(&self, file: InodeNo, at: &NamedAt) -> bool {
+        self.inner.lock().names.all_at(file, at, |name| name.is_over)
     }
 
     /// The kernel has moved a name of a file, or with `None` removed it.
@@ -427,7 +445,15 @@ mod tests {
     fn believed(name: &'static str, now: Instant) -> Believed {
         let stamp = Holder::default().stamp();
         let until = now + SECOND;
-        Believed { at: at(name), since: SECOND, stamp, is_placed: false, until, expired: None }
+        Believed {
+            at: at(name),
+            since: SECOND,
+            stamp,
+            is_placed: false,
+            until,
+            expired: None,
+            is_over: false,
+        }
     }
 
     #[test]
