@@ -5,11 +5,13 @@ import os
 import signal
 import subprocess
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 BRIEF_TIMES = 10
 # Bytes that the largest workload takes, at its client and at its server.
 NEEDED = 5 << 29
+# madvise(2), since Linux 5.14.
+MADV_POPULATE_WRITE = 23
 
 
 class Failed(Exception):
@@ -72,7 +74,13 @@ class Place:
         page: the first after a pause wrote at a third of the speed of the second. Not in a quick run, whose files are small."""
         if not self.quick:
             free = os.sysconf("SC_AVPHYS_PAGES") * mmap.PAGESIZE
-            mmap.mmap(-1, min(NEEDED, free // 2), flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
+            # The first time may take so long that the next report is due when it ends.
+            for _ in range(2):
+                with mmap.mmap(-1, min(NEEDED, free // 2), flags=mmap.MAP_PRIVATE) as memory:
+                    # It is whole huge pages that are given away, and that large files get. A kernel may have none.
+                    with suppress(OSError):
+                        memory.madvise(mmap.MADV_HUGEPAGE)
+                    memory.madvise(MADV_POPULATE_WRITE)
 
     def cool_client(self):
         """Empties the client's caches; the server keeps its own. False where there is no client."""
