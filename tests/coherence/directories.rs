@@ -70,8 +70,6 @@ fn the_way_up_leads_through_directories_that_were_all_renamed(two: &Two<'_>) {
         two.maker().mkdir(directory).unwrap();
     }
     two.given("a/f", b"text");
-    // What has just been changed is not leased for a second.
-    std::thread::sleep(std::time::Duration::from_millis(1_200));
     two.b.chdir("a/b/c").unwrap();
     for (from, to) in [("a/b/c", "a/b/z"), ("a/b", "a/y"), ("a", "x")] {
         two.a.rename(from, to).unwrap();
