@@ -8,6 +8,7 @@ pub mod types;
 pub mod clock;
 pub mod eager;
 pub mod ebb;
+pub mod proc_stat;
 pub mod procfs;
 
 pub mod cgroup;

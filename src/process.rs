@@ -49,8 +49,6 @@ pub fn ask_to_be_spared() {
 /// outside this pid namespace, which is no process.
 fn leads_session() -> bool {
     let stat = crate::procfs::read("/proc/self/stat").unwrap_or_default();
-    // The name of the program may hold anything; after it come the state, the parent and the group. All numbers are those of
-    // the pid namespace that /proc shows, which may be another one.
-    let session = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(3));
-    session.is_some() && session == stat.split_whitespace().next()
+    crate::proc_stat::Stat::parse(&stat)
+        .is_some_and(|stat| stat.session().is_some() && stat.session() == stat.pid())
 }

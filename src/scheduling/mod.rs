@@ -11,6 +11,8 @@ use std::os::unix::fs::FileExt;
 use rustix::process::{Pid, getpid};
 use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_setaffinity};
 
+use crate::proc_stat::Stat;
+
 /// A thread of this process, for as long as it lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thread(Pid);
@@ -115,14 +117,8 @@ impl Whereabouts {
     pub fn processor(&self) -> Option<usize> {
         let mut line = [0; 1_024];
         let length = self.0.read_at(&mut line, 0).ok()?;
-        processor_in(line.get(..length)?)
+        Stat::parse(&String::from_utf8_lossy(line.get(..length)?))?.processor()
     }
-}
-
-/// Field 39 of proc_pid_stat(5). The second is a name in brackets, which may hold anything.
-fn processor_in(line: &[u8]) -> Option<usize> {
-    let after_name = line.rsplit(|byte| *byte == b')').next()?;
-    str::from_utf8(after_name).ok()?.split_ascii_whitespace().nth(39 - 3)?.parse().ok()
 }
 
 #[cfg(test)]

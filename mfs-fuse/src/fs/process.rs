@@ -10,6 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
 
+use mfs::proc_stat::Stat;
 use mfs::procfs;
 use mfs::types::op::{LockHolder, Taking};
 use mfs::types::{Caller, Capabilities};
@@ -329,8 +330,7 @@ fn file_capabilities(effective: u64) -> Capabilities {
 /// When a process started, in clock ticks since boot (proc_pid_stat(5)).
 fn start_of(pid: u32) -> Option<u64> {
     let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
-    // The second field is the name in parentheses, which may itself hold parentheses and spaces.
-    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
+    Stat::parse(&stat)?.started()
 }
 
 #[cfg(test)]

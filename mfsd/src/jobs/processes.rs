@@ -108,8 +108,8 @@ fn size(status: &str, name: &str) -> u64 {
 
 /// The time of processors in `/proc/PID/stat`, with that of children that were waited for, in ticks.
 fn ticks(stat: &str) -> Option<u64> {
-    let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
-    times.map(|time| time.parse::<u64>().ok()).sum()
+    let stat = mfs::proc_stat::Stat::parse(stat)?;
+    stat.ticks()?.checked_add(stat.ticks_of_children()?)
 }
 
 /// A process and its ancestors, the nearest first.
@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(size("VmRSS:\t   12 kB\nRssAnon:\t    3 kB\n", "RssAnon:"), 3 << 10);
         assert_eq!(size("Name:\tx\n", "RssAnon:"), 0);
         assert_eq!(ticks("7 (a b) S 1 2 3 4 5 6 7 8 9 10 20 30 40 50 60"), Some(140));
-        assert_eq!(ticks("7 (a b) S 1"), Some(0));
+        assert_eq!(ticks("7 (a b) S 1"), None);
     }
 
     #[test]

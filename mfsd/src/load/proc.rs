@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 
 use mfs::load::{Mebibytes, Pressure};
+use mfs::proc_stat::Stat;
 use mfs::procfs;
 
 /// A process, as its `/proc/PID/stat` shows it.
@@ -61,19 +62,16 @@ fn one(pid: u32) -> Option<Process> {
     Some(process)
 }
 
-/// A line of `/proc/PID/stat`. The name in brackets may hold anything, brackets too.
+/// A line of `/proc/PID/stat`.
 pub(super) fn stat(text: &str) -> Option<Process> {
-    let (head, rest) = text.rsplit_once(')')?;
-    let pid = head.split(' ').next()?.parse().ok()?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
+    let stat = Stat::parse(text)?;
     Some(Process {
-        pid,
-        parent: u32::try_from(number(1)?).ok()?,
-        running: u32::from(*fields.first()? == "R"),
-        ticks: number(11)? + number(12)?,
-        resident: number(21)?,
-        threads: u32::try_from(number(17)?).ok()?,
+        pid: stat.pid()?,
+        parent: stat.parent()?,
+        running: u32::from(stat.state()? == 'R'),
+        ticks: stat.ticks()?,
+        resident: stat.resident()?,
+        threads: stat.threads()?,
     })
 }
 

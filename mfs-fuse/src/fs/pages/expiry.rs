@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mfs::clock;
+use mfs::proc_stat::Stat;
 use mfs::procfs;
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_RECALLS_STALLED;
@@ -118,7 +119,7 @@ impl<T: Send + 'static> Expiry<T> {
 /// Whether a thread of this process runs, or waits for a processor (proc_pid_stat(5)).
 fn is_runnable(thread: i32) -> bool {
     let stat = procfs::read(format!("/proc/self/task/{thread}/stat"));
-    stat.is_ok_and(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('R')))
+    stat.is_ok_and(|stat| Stat::parse(&stat).and_then(Stat::state) == Some('R'))
 }
 
 #[cfg(test)]

@@ -93,9 +93,7 @@ impl Process {
     /// Its stamp; `None` when it has just ended.
     pub(super) fn stamp(&self) -> Option<Stamp> {
         let text = mfs::procfs::read(format!("/proc/{}/stat", self.id())).ok()?;
-        // The name in parentheses may hold blanks and parentheses; after the last one come plain fields,
-        // of which the start is the 20th.
-        let started = text.rsplit_once(')')?.1.split_ascii_whitespace().nth(19)?.parse().ok()?;
+        let started = mfs::proc_stat::Stat::parse(&text)?.started()?;
         Some(Stamp { pid: self.id(), started })
     }
 
@@ -105,7 +103,7 @@ impl Process {
         let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
         let state = |thread: fs::DirEntry| {
             let text = mfs::procfs::read(thread.path().join("stat")).ok()?;
-            text.rsplit_once(')')?.1.trim_start().chars().next()
+            mfs::proc_stat::Stat::parse(&text)?.state()
         };
         let states: Vec<_> = threads.flatten().filter_map(state).collect();
         states.contains(&'T') && !states.contains(&'R')
