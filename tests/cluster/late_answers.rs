@@ -70,9 +70,9 @@ fn after_moves(cluster: &Cluster, [first, moves, last]: [&str; 3], then: impl Fn
     // A name that is younger than a second stays in doubt anyway. In a quiet directory all would wait until the kernel forgets that d is missing.
     let program = format!(
         "import os, threading, time
-os.chdir('/mfs/n3/data'); {first}; time.sleep(1.1); os.mknod('new'); os.stat('.')
-makers = [threading.Thread(target=os.mkdir, args=[name]) for name in ['a/d', 'd']]
-for maker in makers: maker.start(); time.sleep(0.2)
+os.chdir('/mfs/n3/data'); a = os.open('a', os.O_RDONLY); {first}; time.sleep(1.1); os.mknod('new'); os.stat('.')
+makers = [threading.Thread(target=os.mkdir, args=['d'], kwargs=dict(dir_fd=at)) for at in [a, None]]
+for maker in makers: maker.start()
 print('begun', flush=True); input(); {last}"
     );
     n1.run_paused(&program, &[], || {

@@ -160,7 +160,7 @@ impl Asker {
 
     /// The system call in which the thread waits for an answer (proc_pid_syscall(5)).
     #[expect(clippy::disallowed_methods, reason = "the kernel tells nobody that a thread sleeps")]
-    fn waits_in(self) -> Option<String> {
+    pub(super) fn waits_in(self) -> Option<String> {
         static CALLS: Statuses = Statuses::new("syscall");
         let look = || String::from_utf8(CALLS.read(self.tid)?).ok();
         let mut line = look()?;

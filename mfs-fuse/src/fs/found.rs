@@ -67,10 +67,7 @@ impl MountedFs {
             self.has_passed(request.asker, ino);
         }
         let mut doubts = cache.doubts(since_boot(), home, since);
-        // One path may pass several such directories, by `..`, and is gone along twice at most.
-        if let Some(sent_back) = self.sent_back_at(request.asker).filter(|_| is_directory()) {
-            doubts.retain(|at| !cache.had_expired(sent_back, home, at));
-        }
+        doubts.retain(|at| !self.has_begun_since(request.asker, &cache, home, at));
         if doubts.is_empty() || self.inodes.is_beside(ino) || !request.asker.goes_by_path() {
             return Ok(());
         }
@@ -88,7 +85,21 @@ impl MountedFs {
         if !elsewhere.is_empty() && !request.asker.is_in_rename() {
             self.expire(&cache, home, elsewhere, Told::Late).await;
         }
-        self.unless_missed(request.asker, ino, Err(Errno::Stale))
+        self.send_back(request.asker, ino);
+        Err(Errno::Stale)
+    }
+
+    /// Whether a thread was sent back after the kernel was told of a name, and so cannot have come by that. One call may meet several
+    /// such, as by `..`, and has no third try. The kernel may believe a young name again, but not within that call.
+    fn has_begun_since(
+        &self,
+        asker: Asker,
+        cache: &NodeCache,
+        home: InodeNo,
+        at: &NamedAt,
+    ) -> bool {
+        self.sent_back_at(asker).is_some_and(|time| cache.had_expired(time, home, at))
+            && (cache.is_over(home, at) || self.is_trying_again(asker))
     }
 
     /// The same for what the kernel checks permissions by. Of a file that is to get another name it would take ESTALE for a refusal

@@ -46,6 +46,8 @@ struct Miss {
     has: Option<InodeNo>,
     /// The file that it has looked up since within link(2), which goes along the second path before it uses that.
     links: Option<InodeNo>,
+    /// The system call, with its arguments, in which it was last sent back for a name in doubt.
+    call: Option<String>,
 }
 
 // === impl Miss ===
@@ -163,6 +165,21 @@ impl MountedFs {
     /// The thread was answered ESTALE for the file, if only by the kernel: a second one would go to the program.
     pub(super) fn is_sent_back(&self, asker: Asker, ino: InodeNo) {
         self.misses.note(asker.tid, ino);
+    }
+
+    /// The same for a name in doubt.
+    pub(super) fn send_back(&self, asker: Asker, ino: InodeNo) {
+        let call = asker.waits_in();
+        self.is_sent_back(asker, ino);
+        if let Some(miss) = self.misses.by_thread.lock().get_mut(&asker.tid) {
+            miss.call = call;
+        }
+    }
+
+    /// Whether it is in that call still, as far as can be told: the next one may have the same addresses for arguments.
+    pub(super) fn is_trying_again(&self, asker: Asker) -> bool {
+        let call = self.misses.by_thread.lock().get(&asker.tid).and_then(|miss| miss.call.clone());
+        call.is_some() && call == asker.waits_in()
     }
 
     /// The thread has looked up a name.
