@@ -86,21 +86,26 @@ print('begun', flush=True); input(); {last}"
 /// The kernel passes the old name, and is told of it before the mount comes to the question for the target.
 #[test]
 fn a_moved_link_is_not_followed_by_who_has_just_passed_its_name() {
+    // On a very slow machine the name has run out by then, and nobody asks for the target: such a try shows nothing.
+    assert!((0..5).any(|_| passes_moved_link()), "the kernel never went by the old name");
+}
+
+/// Whether the kernel has gone by the old name. The link must not be followed either way.
+fn passes_moved_link() -> bool {
     let cluster = with_held_mkdirs();
     let [n1, n3] = [1, 3].map(|number| cluster.node(number));
     let slowly = ["readlink=lag"; 10].join(",");
     n1.run(&format!("umount /mfs && MFS_FAIL={slowly} mount /mfs"));
+    let asked = "grep -q readlink /run/mfs/mfs-fuse.log";
     let go_on = || {
-        // On a very slow machine the name has run out by then, and nobody asks for the target.
-        n1.try_run(
-            "timeout 3 sh -c 'until grep -q readlink /run/mfs/mfs-fuse.log; do sleep 0.02; done'",
-        );
+        n1.try_run(&format!("timeout 3 sh -c 'until {asked}; do sleep 0.02; done'"));
         n3.run("echo >/run/mfs/go-on");
     };
     let steps = ["os.lstat('link')", "mv link moved", "print(os.path.exists('link'))"];
     let is_followed =
         thread::scope(|scope| after_moves(&cluster, steps, || _ = scope.spawn(go_on)));
     assert_eq!(is_followed, "False");
+    n1.try_run(asked).status.success()
 }
 
 /// The kernel goes along a path twice at most, so it must not be sent back for each of them.
