@@ -245,15 +245,18 @@ impl Port {
     ) {
         if let Some(first) = self.fs.before_lookup(asker, parent, name.as_ref().ok()) {
             return self.answer("lookup", reply, move |fs| async move {
+                let name = name?;
+                let _search = fs.seek_name(parent, &name);
                 first.await;
-                find(&fs, (asker, parent), name?).await
+                find(&fs, (asker, parent), name).await
             });
         }
         let known = name.as_ref().ok().filter(|_| !self.fs.has_missed(asker));
-        if let Some(priming) = known.and_then(|name| self.fs.prime(asker, parent, name)) {
+        if let Some(priming) = known.and_then(|_| self.fs.prime(asker, parent)) {
             return self.answer("lookup", reply, move |fs| async move {
-                priming.await;
                 let name = name?;
+                let _search = fs.seek_name(parent, &name);
+                priming.await;
                 match fs.entry_at_once(asker, parent, &name) {
                     Some(known) => fs.named(parent, &name, known),
                     None => find(&fs, (asker, parent), name).await,
@@ -534,6 +537,7 @@ async fn find(
     (asker, parent): (Asker, InodeNo),
     name: FileName,
 ) -> Result<Named, Errno> {
+    let _search = fs.seek_name(parent, &name);
     let found = fs.lookup(&Request::of(asker), parent, name.clone()).await;
     fs.named(parent, &name, found)
 }

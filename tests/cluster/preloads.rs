@@ -1,6 +1,10 @@
 //! A mount opens its own files to have the kernel read ahead in them, and its directories to prime it: that keeps it neither from going nor from dying.
 
-use mfs_tests::Setup;
+use std::time::Duration;
+
+use mfs_tests::{Setup, eventually};
+
+const LONG: Duration = Duration::from_secs(60);
 
 /// Reads so many pages all over the file `f`; from the 32nd on it is preloaded.
 fn read(pages: usize) -> String {
@@ -46,4 +50,33 @@ fn a_mount_with_little_memory_fetches_little_of_a_large_file() {
     ));
     let read = n2.daemon_figures()["mfs_server_read_bytes_total"].as_u64().expect("a number");
     assert!(read < 2 * (PAGES << 12), "{read} bytes");
+}
+
+/// The kernel would take that name only when its lookup is answered, which may wait for the priming itself; and the mount would be
+/// busy until then.
+#[test]
+fn priming_passes_over_a_name_that_another_thread_waits_for() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("mkfifo /run/mfs/go-on && mkdir /data/d && cd /data/d && seq 1000 | xargs touch");
+    n2.kill_daemon();
+    // After that of `d`; `data` is listed.
+    n2.start_failing("reply:Lookup@2=hold");
+    eventually("n2 gives leases", LONG, || {
+        n1.try_run("ls /mfs/n2 && mfs why /mfs/n2 --json").stdout.contains("directory")
+    });
+    let line = "cd /mfs/n2/data/d && touch /tmp/there && stat 1000 >/dev/null";
+    let mut waiting = n1.command("sh").args(["-c", line]).spawn().expect("it starts");
+    eventually("its lookup is held", LONG, || {
+        n2.run("cat /run/mfs/mfsd.log").contains("fail point")
+    });
+    assert!(n1.path("/tmp/there").exists(), "another lookup is held");
+    n1.run("cd /mfs/n2/data/d && stat $(seq 999) >/dev/null");
+    let threads = "cat /proc/$(pgrep -xo mount.mfs)/task/*/comm";
+    eventually("priming has ended", LONG, || {
+        let names = n1.try_run(threads);
+        names.status.success() && !names.stdout.contains("mfs-ahead")
+    });
+    n2.run("echo >/run/mfs/go-on");
+    assert!(waiting.wait().expect("it is a child").success());
 }

@@ -19,7 +19,7 @@ use futures_util::future::{join, poll_fn};
 use mfs::clock::since_boot;
 use mfs::eager;
 use mfs::sync::Mutex;
-use mfs::types::{Access, Errno, FileId, FileName, InodeNo, NodeId, op};
+use mfs::types::{Access, Errno, FileId, InodeNo, NodeId, op};
 use tokio::sync::watch;
 
 use super::backing::Backing;
@@ -271,7 +271,6 @@ impl MountedFs {
         self: &Arc<Self>,
         request: &Request,
         (ino, place): (InodeNo, &Place),
-        name: &FileName,
     ) -> bool {
         let is_fresh =
             |part: &Part| part.is_of(place.node, &place.file) && since_boot() < part.at + SPAN;
@@ -279,7 +278,7 @@ impl MountedFs {
             return self.list_ahead(request, ino, place, Missed::add).await;
         }
         let list = |told| self.list_telling(request, (ino, place), Missed::add, Some(told));
-        self.prime_beside(request.asker, (ino, place), name, list).await
+        self.prime_beside(request.asker, (ino, place), list).await
     }
 
     async fn list_telling(
@@ -328,7 +327,6 @@ impl MountedFs {
         request: &Request,
         ino: InodeNo,
         place: &Place,
-        name: &FileName,
     ) -> bool {
         // A walk through this node's tree was seen where its names were looked at (`glance`).
         let is_walked = matches!(place.backing, Backing::Remote(_))
@@ -336,7 +334,7 @@ impl MountedFs {
         if is_walked {
             self.list_ahead(request, ino, place, Missed::add_all).await
         } else {
-            self.list_for(request, (ino, place), name).await
+            self.list_for(request, (ino, place)).await
         }
     }
 
@@ -355,7 +353,7 @@ impl MountedFs {
             return false;
         }
         match self.place(&request.origin(), at.parent, Errno::NotDir).await {
-            Ok(place) => self.list_for(request, (at.parent, &place), &at.name).await,
+            Ok(place) => self.list_for(request, (at.parent, &place)).await,
             Err(_) => false, // the kernel has forgotten it
         }
     }

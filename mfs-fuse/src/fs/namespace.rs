@@ -65,7 +65,7 @@ impl MountedFs {
         {
             return known;
         }
-        if self.lists_for_name(request, parent, &place, &name).await
+        if self.lists_for_name(request, parent, &place).await
             && let Some(known) = self.known_entry(request.asker, parent, &name)
         {
             return known;

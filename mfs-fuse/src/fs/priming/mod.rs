@@ -8,6 +8,7 @@
 //! Lock order: `Priming::inner` and `Priming::lookups` are leaves.
 
 mod lookups;
+mod sought;
 mod stretches;
 
 use std::collections::{HashMap, VecDeque};
@@ -23,6 +24,7 @@ use mfs::types::{Attr, FileKind, FileName, InodeNo, NodeId};
 
 use self::lookups::Lookups;
 pub(super) use self::lookups::SPAN;
+use self::sought::{Search, Sought};
 pub(super) use self::stretches::Stretches;
 use super::attributed::Found;
 use super::cache::Reached;
@@ -37,6 +39,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Priming {
     lookups: Mutex<Lookups>,
+    sought: Arc<Sought>,
     inner: Mutex<Inner>,
 }
 
@@ -73,13 +76,17 @@ impl MountedFs {
         }
     }
 
-    /// What primes a directory, or fetches the listing for that, if it is due. To be awaited while the lookup of this name is
+    /// A lookup is not answered at once. To be called before it waits for anything.
+    pub fn seek_name(&self, parent: InodeNo, name: &FileName) -> Search {
+        self.priming.sought.begin(parent, name)
+    }
+
+    /// What primes a directory, or fetches the listing for that, if it is due. To be awaited while a lookup there is
     /// unanswered: a directory that the mount has open keeps it from being unmounted.
     pub fn prime(
         self: &Arc<Self>,
         asker: Asker,
         parent: InodeNo,
-        name: &FileName,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         if !self.priming.lookups.lock().take_turn(parent) {
             return None;
@@ -91,9 +98,9 @@ impl MountedFs {
             return self.list_on(asker, parent, (node, &file)).map(Either::Left);
         };
         let range = self.priming.lookups.lock().begin(parent, listing.len())?;
-        let (fs, name) = (Arc::clone(self), name.clone());
+        let fs = Arc::clone(self);
         Some(Either::Right(async move {
-            fs.prime_with(asker, (node, parent, home), name, (listing, range)).await;
+            fs.prime_with(asker, (node, parent, home), (listing, range)).await;
         }))
     }
 
@@ -103,7 +110,6 @@ impl MountedFs {
         self: &Arc<Self>,
         asker: Asker,
         (node, parent, home): (NodeId, InodeNo, InodeNo),
-        name: FileName,
         (listing, range): (Arc<Vec<DirEntry>>, Range<usize>),
     ) -> bool {
         let (fs, cache) = (Arc::clone(self), self.cache.node(node));
@@ -112,11 +118,8 @@ impl MountedFs {
             if !asker.shares_directory() {
                 return false;
             }
-            // The kernel would wait with this name until its lookup is answered (fs/dcache.c, `d_alloc_parallel`).
             let is_lacking = |entry: &&DirEntry| {
-                entry.kind == FileKind::Regular
-                    && entry.name != name
-                    && !cache.is_found((parent, home), &entry.name)
+                entry.kind == FileKind::Regular && !cache.is_found((parent, home), &entry.name)
             };
             let names = listing[range].iter().filter(is_lacking).map(|entry| entry.name.clone());
             fs.have_listed(Batch { parent, uid: asker.uid, names: names.collect() });
@@ -167,7 +170,8 @@ impl PrimingPage {
     pub fn give(self, mut take: impl FnMut(&[u8], u64, &Found) -> bool) {
         let Self { fs, fh, mut batch } = self;
         while let Some(name) = batch.names.front() {
-            if let Some(Ok(found)) = fs.listed(batch.uid, batch.parent, name)
+            if !fs.priming.sought.has(batch.parent, name)
+                && let Some(Ok(found)) = fs.listed(batch.uid, batch.parent, name)
                 && !fs.offer(found, |found| take(name.as_bytes(), 0, found))
             {
                 break;

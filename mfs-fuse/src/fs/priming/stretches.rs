@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::join;
+use mfs::types::InodeNo;
 use mfs::types::op::DirEntry;
-use mfs::types::{FileName, InodeNo};
 use tokio::sync::mpsc;
 
 use crate::fs::process::Asker;
@@ -26,13 +26,12 @@ impl Stretches {
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// Primes a directory with what `list` tells of. To be awaited while a request about this name is unanswered, as
+    /// Primes a directory with what `list` tells of. To be awaited while a request about it is unanswered, as
     /// [`Self::prime`].
     pub(in crate::fs) async fn prime_beside<T, F: Future<Output = T>>(
         self: &Arc<Self>,
         asker: Asker,
         (parent, place): (InodeNo, &Place),
-        name: &FileName,
         list: impl FnOnce(Stretches) -> F,
     ) -> T {
         let (tell, mut told) = mpsc::unbounded_channel();
@@ -45,7 +44,7 @@ impl MountedFs {
         let priming = async move {
             while let Some(Some(entries)) = told.recv().await {
                 let (directory, all) = ((place.node, parent, place.home), 0..entries.len());
-                if !self.prime_with(asker, directory, name.clone(), (entries, all)).await {
+                if !self.prime_with(asker, directory, (entries, all)).await {
                     break;
                 }
             }
