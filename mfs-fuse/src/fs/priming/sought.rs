@@ -54,7 +54,7 @@ mod tests {
     fn a_name_is_sought_until_the_last_of_its_lookups_ends() {
         let (sought, name) = (Arc::<Sought>::default(), FileName::from_os("a".as_ref()).unwrap());
         let [first, second] = [(); 2].map(|()| sought.begin(InodeNo::FIRST, &name));
-        assert!(!sought.has(InodeNo::ROOT, &name));
+        assert!(!sought.has(InodeNo::FIRST.next(), &name));
         drop(first);
         assert!(sought.has(InodeNo::FIRST, &name));
         drop(second);
