@@ -1,6 +1,7 @@
 """One short round of scripts/bench-pairs, inside a node. A group gives its rows with their microseconds; what it leaves in its directory, the next round finds."""
 import contextlib
 import fcntl
+import itertools
 import json
 import mmap
 import os
@@ -186,6 +187,20 @@ def many(directory, inputs):
     for row, command in [("du", "du -s"), ("ls -l", "ls -l")]:
         cool(directory)
         yield f"{row} of them, client cold", timed(f"{command} {directory} >/dev/null")
+
+
+def streams(directory, inputs):
+    """Who opens each file as readdir(3) gives it."""
+    files = 8000
+    if not os.listdir(directory):
+        each(f"{inputs}/loops create {directory} {files} 4096 1 600")
+    for row, step in [("read each of 8,000 files as os.scandir gives it", 1), ("every tenth of them", 10)]:
+        cool(directory)
+        began, read = time.monotonic(), 0
+        for entry in itertools.islice(os.scandir(directory), 0, None, step):
+            with open(entry, "rb", buffering=0) as file:
+                read += bool(file.read())
+        yield f"{row}, client cold", (time.monotonic() - began) * 1e6 / read
 
 
 def sweep(directory, inputs):
@@ -670,7 +685,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks}
+    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -12,6 +12,7 @@ cases! {
     REMOTE:
         who_reads_file_after_file_finds_the_next_ones_there,
         so_does_who_sorts_them,
+        so_does_who_opens_each_as_it_is_listed,
         so_does_who_has_written_them,
         so_does_who_writes_beside_them,
         what_was_fetched_ahead_is_as_new_as_its_file,
@@ -76,6 +77,16 @@ fn so_does_who_sorts_them(two: &Two<'_>) {
         let [fetched, used] = Quiet::mount(two).raised_by(&line, PREFETCHES);
         assert!(used > 200, "by {key}: {used} of {fetched} were used");
     }
+}
+
+/// He stops before the listing is whole. The second half of his files lie in a later stretch of it than the first.
+fn so_does_who_opens_each_as_it_is_listed(two: &Two<'_>) {
+    at_home(two, "for n in $(seq 4000); do echo $n >$n; done && touch -a -d tomorrow *");
+    let entries = "itertools.islice(os.scandir(), 700, 1400)";
+    let read = format!("all(entry.name == open(entry).read().strip() for entry in {entries})");
+    let line = format!("python3 -I -c 'import itertools, os; assert {read}'");
+    let [fetched, used] = Quiet::mount(two).raised_by(&line, PREFETCHES);
+    assert!(used > 350, "{used} of {fetched} were used");
 }
 
 /// Without a listing, in the order in which they were made; and each is read as it is by then.

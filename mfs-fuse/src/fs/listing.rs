@@ -275,7 +275,13 @@ impl MountedFs {
             listed.detail = Detail::Attributes;
             stretch = self.ask_for(open, asker, after, listed.detail).await?;
         }
-        self.take_in(open, asker, (after, stretch), listed).await
+        self.take_in(open, asker, (after, stretch), listed).await?;
+        if let Some(part) = listed.fetched.as_ref().filter(|fetched| after != 0 || !fetched.end)
+            && matches!(open.backing, Backing::Remote(_))
+        {
+            cache.note_stretch(open.home, &part.entries);
+        }
+        Ok(())
     }
 
     /// Remembers the stretch that has come after this cookie.

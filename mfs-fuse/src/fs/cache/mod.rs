@@ -34,6 +34,7 @@ mod room;
 mod scatter;
 mod spare;
 mod squashed;
+mod streamed;
 mod sweep;
 #[cfg(test)]
 pub(super) mod tests;

@@ -16,8 +16,9 @@ use mfs::types::{Attr, FileId, FileKind, InodeNo};
 use super::medium::Lead;
 use super::names::NamedAt;
 use super::node::{NodeCache, Reached};
-use super::order::{Entries, Guess};
+use super::order::{Entries, Guess, Order};
 use super::squashed::Permission;
+use super::streamed::{Streamed, Stretch};
 
 /// So many are missed before it is a sweep; a program that starts opens fewer.
 const BEGINS_AFTER: u32 = 64;
@@ -70,6 +71,7 @@ pub(super) struct Sweep {
     /// By directory and kind, the first directory in it in which something was used.
     firsts: HashMap<(InodeNo, FileKind), InodeNo>,
     guess: Guess,
+    streamed: Streamed,
 }
 
 /// Where fetching is to go on beyond the reader's directory.
@@ -217,7 +219,7 @@ impl NodeCache {
     }
 
     /// The entries of a directory in the order in which they are used. Those that were given before, unless it is entered `anew` or
-    /// they were [gathered](Self::gathered); then the cursor of its files is lost.
+    /// they were [gathered](Self::gathered) or [streamed](Self::streamed); then the cursor of its files is lost.
     pub(in crate::fs) fn in_order(
         &self,
         directory: InodeNo,
@@ -225,7 +227,10 @@ impl NodeCache {
         anew: bool,
     ) -> Entries {
         let order = {
-            let Sweep { guess, places, .. } = &mut self.inner.lock().sweep;
+            let Sweep { guess, places, streamed, .. } = &mut self.inner.lock().sweep;
+            if streamed.leave(directory) {
+                places.remove(&(directory, FileKind::Regular));
+            }
             match guess.sorted(directory) {
                 Some(sorted) if sorted.are_gathered => {
                     places.remove(&(directory, FileKind::Regular));
@@ -263,11 +268,36 @@ impl NodeCache {
         Some(entries)
     }
 
+    /// The same while the listing is unfinished: the stretch of a file that is used. If that is a new one, the cursor of the directory's
+    /// files is lost. Only for a user who may list it.
+    pub(in crate::fs) fn streamed(
+        &self,
+        now: Duration,
+        uid: u32,
+        (directory, file): (InodeNo, InodeNo),
+    ) -> Option<Entries> {
+        if !self.permits(now, uid, directory, Permission::Read) {
+            return None;
+        }
+        let Sweep { places, streamed, .. } = &mut self.inner.lock().sweep;
+        let (stretch, is_new) = streamed.enter(directory, file)?;
+        if is_new {
+            places.remove(&(directory, FileKind::Regular));
+        }
+        Some(Entries::new(stretch, Order::Listed))
+    }
+
+    /// A program is given a stretch of a directory that has several.
+    pub(in crate::fs) fn note_stretch(&self, directory: InodeNo, stretch: &Stretch) {
+        self.inner.lock().sweep.streamed.add(directory, stretch);
+    }
+
     /// Frees what a sweep needs no more after a pause; to be called at intervals.
     pub(super) fn look_at_sweep(&self, now: Duration) {
         let sweep = &mut self.inner.lock().sweep;
         if now.saturating_sub(sweep.seen) >= PAUSE {
             sweep.guess.forget_sorted();
+            sweep.streamed = Streamed::default();
         }
     }
 

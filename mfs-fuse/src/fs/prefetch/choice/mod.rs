@@ -235,7 +235,11 @@ impl Choice<'_> {
             Some(listed) => Some(self.cache.in_order(home, listed, anew)),
             // Who lists directories has listed this one, or is about to.
             None if self.used.kind == FileKind::Directory => None,
-            None => self.cache.gathered(self.now, self.reader.asker.uid, Reached { home, file }),
+            None => {
+                let (cache, uid) = (self.cache, self.reader.asker.uid);
+                let gathered = cache.gathered(self.now, uid, Reached { home, file });
+                gathered.or_else(|| cache.streamed(self.now, uid, (home, self.used.ino)))
+            }
         }
     }
 
