@@ -66,17 +66,46 @@ class _server:
         self.child.wait()
 
 
+class _Tls:
+    """Over a socket that is read and written in large pieces. `SSLSocket` makes a call for each record of 16 KiB that it sends, and two
+    for each that it takes."""
+
+    def __init__(self, peer, context, server_side):
+        self.peer, self.incoming, self.outgoing = peer, ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.records, self.sealed = context.wrap_bio(self.incoming, self.outgoing, server_side), memoryview(bytearray(PIECE))
+        self._fed(self.records.do_handshake)
+        self.peer.sendall(self.outgoing.read())
+
+    def _fed(self, step, *arguments):
+        """What `step` gives once enough has come for it; 0 if that never does."""
+        while True:
+            try:
+                return step(*arguments)
+            except ssl.SSLWantReadError:
+                if self.outgoing.pending:
+                    self.peer.sendall(self.outgoing.read())
+                if not (length := self.peer.recv_into(self.sealed)):
+                    return 0
+                self.incoming.write(self.sealed[:length])
+
+    def sendall(self, data):
+        self.records.write(data)
+        self.peer.sendall(self.outgoing.read())
+
+    def recv_into(self, buffer):
+        return self._fed(self.records.read, len(buffer), buffer)
+
+
 def _serve(kind, address, port, certificate, size):
     with socket.create_server((address, port)) as listener:
         peer, _ = listener.accept()
     if kind == "tls":
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(certificate)
-        peer = context.wrap_socket(peer, server_side=True)
+        peer = _Tls(peer, context, True)
     piece = bytes(PIECE)
     for _ in range(size // PIECE):
         peer.sendall(piece)
-    peer.close()
 
 
 def _fetch(kind, address, port, certificate):
@@ -89,7 +118,7 @@ def _fetch(kind, address, port, certificate):
         context.set_ciphers("ECDHE-ECDSA-AES128-GCM-SHA256")
         context.check_hostname = False
         context.load_verify_locations(certificate)
-        peer = context.wrap_socket(peer)
+        peer = _Tls(peer, context, False)
     buffer, got, began = bytearray(PIECE), 0, time.monotonic()
     while piece := peer.recv_into(buffer):
         got += piece
