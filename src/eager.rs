@@ -62,6 +62,11 @@ pub fn at_once<T>(work: impl FnOnce() -> T) -> T {
     done
 }
 
+/// Whether this thread is within [`at_once`], and so may have other tasks to run after what it is doing.
+pub fn is_under_way() -> bool {
+    WOKEN.with_borrow(Option::is_some)
+}
+
 // === impl Executor ===
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {

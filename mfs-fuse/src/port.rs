@@ -84,6 +84,7 @@ impl Port {
         if !itself {
             return self.answer(name, reply, work);
         }
+        Company::rise();
         let mut task = Box::pin(self.task(name, reply, work));
         // Not eagerly: what it has woken would wait for the disk with it.
         let is_done = self.turns.take().is_some_and(|turn| {
@@ -102,6 +103,7 @@ impl Port {
 
     /// Does as much of a task as needs no waiting, and leaves the rest to tokio.
     fn begin(&self, task: impl Future<Output = ()> + Send + 'static) {
+        Company::rise();
         let _runtime = self.runtime.enter();
         eager::at_once(|| eager::spawn(task));
     }
@@ -326,7 +328,8 @@ impl Port {
         (ino, fh): (InodeNo, Fh),
         reply: impl Reply<()>,
     ) {
-        if eager::at_once(|| self.fs.release_unmade(fh)) {
+        // What that wakes runs on this thread.
+        if eager::at_once(|| self.fs.release_unmade(fh).then(Company::rise).is_some()) {
             return Self::answer_known(name, reply, Ok(()));
         }
         let is_left = |leaving: &Leaving| leaving.end() && !self.fs.release_at_once(leaving);

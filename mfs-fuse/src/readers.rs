@@ -63,8 +63,10 @@ impl Readers {
             stand_among_descriptors(); // it works on the own node's files, as those of a pool do
         }
         // What the kernel says by itself is nobody's, and may be the first part of a message (BATCH_FORGET).
-        if asker != 0 && self.count(asker) {
-            self.escort.serve(asker, work);
+        if asker == 0 {
+            self.escort.serve(None, work);
+        } else if self.count(asker) {
+            self.escort.serve(Some(asker), work);
             self.rest();
         } else {
             work();
@@ -77,6 +79,7 @@ impl Readers {
             return self.in_a_row.fetch_add(1, Relaxed) >= ALONE;
         }
         if self.in_a_row.swap(0, Relaxed) >= ALONE {
+            self.escort.rise();
             self.wake(self.rest.lock());
         }
         false

@@ -8,10 +8,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use rustix::process::{Pid, getpid};
+use libc::c_long;
+use rustix::process::{Pid, getpid, getpriority_process};
 use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_setaffinity};
 
 use crate::proc_stat::Stat;
+
+/// Where a priority at disks has its class, and the usual class (ioprio_set(2)). Without one it follows from policy and nice value.
+const CLASS_SHIFT: u32 = 13;
+const BEST_EFFORT: c_long = 2 << CLASS_SHIFT;
 
 /// A thread of this process, for as long as it lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,20 +28,14 @@ pub struct Whereabouts(File);
 
 /// To be called first by a thread whose maker may be pinned or lowered: both are inherited.
 pub fn start_afresh() {
-    let (this, first) = (Thread::current(), Thread(getpid()));
-    if this.is_lowered() && !first.is_lowered() {
-        let _ = this.raise(); // its maker could, or would not be lowered
-    }
-    if this.processors().ok() != first.processors().ok() {
-        this.unpin();
-    }
+    Thread::current().set_free();
 }
 
-/// Lets all threads run wherever the process may.
-pub fn unpin_all() {
+/// Lets no thread be pinned or lowered.
+pub fn set_all_free() {
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let numbers = threads.filter_map(|thread| thread.file_name().to_str()?.parse().ok());
-    numbers.filter_map(Pid::from_raw).map(Thread).for_each(Thread::unpin);
+    numbers.filter_map(Pid::from_raw).map(Thread).for_each(Thread::set_free);
 }
 
 // === impl Thread ===
@@ -99,6 +98,28 @@ impl Thread {
     pub fn raise(self) -> io::Result<()> {
         sys::set_policy(self.0, libc::SCHED_OTHER)
     }
+
+    /// Lets it keep its present priority at disks. Else a busy one would put off for seconds what it reads while it is lowered.
+    ///
+    /// # Errors
+    /// Those of ioprio_set(2).
+    pub fn keep_disk_priority(self) -> io::Result<()> {
+        let priority = match sys::disk_priority(self.0)? {
+            chosen if chosen >> CLASS_SHIFT != 0 => chosen,
+            _ => BEST_EFFORT | c_long::from((getpriority_process(Some(self.0))? + 20) / 5),
+        };
+        sys::set_disk_priority(self.0, priority)
+    }
+
+    fn set_free(self) {
+        let first = Self(getpid());
+        if self.is_lowered() && !first.is_lowered() {
+            let _ = self.raise(); // nobody is lowered where that fails
+        }
+        if self.processors().ok() != first.processors().ok() {
+            self.unpin();
+        }
+    }
 }
 
 // === impl Whereabouts ===
@@ -113,11 +134,28 @@ impl Whereabouts {
         File::open(format!("/proc/{thread}/task/{thread}/stat")).map(Self)
     }
 
+    /// Of the thread that calls.
+    ///
+    /// # Errors
+    /// /proc does not show it.
+    pub fn here() -> io::Result<Self> {
+        File::open("/proc/thread-self/stat").map(Self)
+    }
+
     /// `None` if it has ended. Waits while its process is in execve(2), which may itself wait for a file system.
     pub fn processor(&self) -> Option<usize> {
+        self.look(|stat| stat.processor())
+    }
+
+    /// Whether it runs, or waits for a processor.
+    pub fn is_runnable(&self) -> bool {
+        self.look(|stat| stat.state()) == Some('R')
+    }
+
+    fn look<T>(&self, field: impl FnOnce(Stat<'_>) -> Option<T>) -> Option<T> {
         let mut line = [0; 1_024];
         let length = self.0.read_at(&mut line, 0).ok()?;
-        Stat::parse(&String::from_utf8_lossy(line.get(..length)?))?.processor()
+        field(Stat::parse(&String::from_utf8_lossy(line.get(..length)?))?)
     }
 }
 
@@ -141,6 +179,21 @@ mod tests {
             assert_eq!(this.processors().unwrap(), all);
         });
         pinned.unwrap().join().unwrap();
+    }
+
+    #[test]
+    fn a_priority_at_disks_is_kept_whether_it_was_chosen_or_follows_from_the_nice_value() {
+        let kept = |chosen| {
+            let nice = thread::spawn(move || {
+                rustix::process::setpriority_process(Some(gettid()), 19).unwrap();
+                sys::set_disk_priority(gettid(), chosen).unwrap();
+                Thread::current().keep_disk_priority().unwrap();
+                Thread::current().lower().unwrap();
+                sys::disk_priority(gettid()).unwrap()
+            });
+            nice.join().unwrap()
+        };
+        assert_eq!([0, BEST_EFFORT | 1].map(kept), [BEST_EFFORT | 7, BEST_EFFORT | 1]);
     }
 
     #[test]

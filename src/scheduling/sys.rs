@@ -1,4 +1,4 @@
-//! The policy of one thread, by the system calls themselves: not every C library passes them on.
+//! The policy of one thread and its priority at disks, by the system calls themselves: not every C library passes them on.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -22,6 +22,29 @@ pub(super) fn set_policy(thread: Pid, policy: c_int) -> io::Result<()> {
     match unsafe {
         libc::syscall(libc::SYS_sched_setscheduler, thread, policy, &raw const priority)
     } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// That ioprio_get(2) and ioprio_set(2) are about one thread.
+const IOPRIO_WHO_PROCESS: c_long = 1;
+
+/// ioprio_get(2): a class and a level.
+pub(super) fn disk_priority(thread: Pid) -> io::Result<c_long> {
+    let thread = c_long::from(thread.as_raw_pid());
+    // SAFETY: it takes no pointer.
+    match unsafe { libc::syscall(libc::SYS_ioprio_get, IOPRIO_WHO_PROCESS, thread) } {
+        -1 => Err(io::Error::last_os_error()),
+        priority => Ok(priority),
+    }
+}
+
+/// ioprio_set(2).
+pub(super) fn set_disk_priority(thread: Pid, priority: c_long) -> io::Result<()> {
+    let thread = c_long::from(thread.as_raw_pid());
+    // SAFETY: it takes no pointer.
+    match unsafe { libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, thread, priority) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }

@@ -3,14 +3,16 @@
 //! Program and mount never run at the same time, yet the kernel wakes each on an idle processor, which may take longer than the
 //! request itself (docs/OPTIMISATIONS.md). So the one reader that does not rest (`readers`) is pinned to where the program runs. And
 //! who answers there is lowered to SCHED_IDLE meanwhile: the processor then counts as idle, and the program is woken on it
-//! (kernel/sched/fair.c, `select_idle_sibling`). Nothing of the program is changed.
+//! (kernel/sched/fair.c, `select_idle_sibling`). The reader stays so for as long as it knows the answers: to be lowered and raised
+//! takes a third as long as such a request. Nothing of the program is changed.
 //!
 //! A lowered thread may starve. Invariant: threads are pinned or lowered only between [`Escort::allow`] and the return of
-//! [`Escort::end`]. All that time each request raises them, and another reader keeps watch, who ends it when none is read for a moment.
+//! [`Escort::end`]. All that time another reader keeps watch, who ends it when no request is read for a moment.
 //!
-//! Lock order: `Escort::state` is a leaf; no lowered thread holds it.
+//! Lock order: `Escort::state` is a leaf. A lowered thread may hold it, or any other lock of the mount but that of `readers`.
 
 mod pace;
+mod reader;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -18,18 +20,23 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use mfs::scheduling::{Thread, Whereabouts, unpin_all};
-use mfs::sync::{Condvar, Mutex, MutexGuard};
+use mfs::eager;
+use mfs::scheduling::{Thread, Whereabouts, set_all_free};
+use mfs::sync::{Mutex, MutexGuard};
 use mfs::telemetry::metrics::MOUNT_REQUESTS_ESCORTED;
 use rustix::thread::sched_getcpu;
 
 use self::pace::Pace;
+use self::reader::{Lowered, Reader, this_thread};
 
 /// From so many bytes on, a program has work with an answer, beside which the mount is to do its own.
 const LARGE: usize = 64 << 10;
 
 /// How often a thread is raised until it has sent its answer: it may have lowered itself just after the first time.
-const AGAIN: Duration = Duration::from_millis(1);
+const AGAIN: Duration = Duration::from_micros(100);
+
+/// Who holds the lock for so long may be lowered, or pinned behind a thread with real-time priority.
+const STUCK: Duration = Duration::from_millis(1);
 
 /// That of one mount.
 #[derive(Debug, Default)]
@@ -41,15 +48,12 @@ pub(crate) struct Escort {
     /// A reader looks where the program runs, which may take for ever.
     is_looking: AtomicBool,
     state: Mutex<State>,
-    /// Nobody is exposed any more.
-    safe: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The reader, and the processor of the program.
-    pinned: Option<(Thread, usize)>,
-    /// Who may starve: they are lowered, or on their way to that processor.
+    pinned: Option<Reader>,
+    /// Who may starve beside that: they are lowered for one answer, or on their way to the processor of the program.
     exposed: Vec<Thread>,
     /// The thread of the program, by its number.
     followed: Option<(u32, Whereabouts)>,
@@ -63,13 +67,9 @@ pub(crate) struct Company(Option<Arc<Escort>>);
 /// A thread's place among the exposed.
 struct Exposure<'a>(&'a Escort, Thread);
 
-/// Raises its thread when dropped, also by a panic.
-struct Lowered(Thread);
-
 thread_local! {
     /// While this thread serves a program that works alone.
     static SERVING: RefCell<Option<Arc<Escort>>> = const { RefCell::new(None) };
-    static THIS: Thread = Thread::current();
 }
 
 // === impl Escort ===
@@ -114,42 +114,52 @@ impl Escort {
 
     /// Returns when no thread is pinned or lowered any more.
     pub(crate) fn end(&self) {
-        let mut state = loop {
-            match self.state.try_lock_for(AGAIN) {
-                Some(state) => break state,
-                // Its holder may be pinned behind a thread with real-time priority.
-                None => unpin_all(),
+        let mut has_starved = false;
+        loop {
+            let Some(mut state) = self.state.try_lock_for(STUCK) else {
+                has_starved = true;
+                set_all_free();
+                continue;
+            };
+            if state.exposed.is_empty() {
+                has_starved |= state.pinned.as_ref().is_some_and(Reader::may_starve);
+                (state.pinned, state.followed) = (None, None);
+                return state.pace.end(has_starved);
             }
-        };
-        let was_exposed = !state.exposed.is_empty();
-        while !state.exposed.is_empty() {
+            has_starved = true;
             for thread in &state.exposed {
                 let _ = thread.raise(); // it was tried out
                 thread.unpin();
             }
-            self.safe.wait_for(&mut state, AGAIN);
+            drop(state);
+            // Not by a condition variable, which would wait for the lock without a limit.
+            std::thread::park_timeout(AGAIN);
         }
-        state.unpin();
-        state.followed = None;
-        state.pace.end(was_exposed);
     }
 
-    /// Does the work for a request of the thread `asker`, which works alone; `work` does not panic.
-    pub(crate) fn serve(self: &Arc<Self>, asker: u32, work: impl FnOnce()) {
+    /// Raises the reader until he has answered. He calls this before he takes a lock that the watch needs.
+    pub(crate) fn rise(&self) {
+        if let Some(reader) = &mut self.state.lock().pinned {
+            reader.lowered = None;
+        }
+    }
+
+    /// Does the work for a request of the thread `asker`, which works alone, or of nobody; `work` does not panic.
+    pub(crate) fn serve(self: &Arc<Self>, asker: Option<u32>, work: impl FnOnce()) {
         if !self.is_allowed.load(SeqCst) {
             return work();
         }
-        let mut state = self.state.lock();
         // Program and reader may leave no time for who has given the last answer.
-        state.exposed.iter().for_each(|thread| _ = thread.raise());
-        let is_time = state.pace.count();
-        drop(state);
+        self.state.lock().exposed.iter().for_each(|thread| _ = thread.raise());
         SERVING.set(Some(Arc::clone(self)));
         work();
         SERVING.set(None);
-        if is_time {
+        // Only now: the work may have begun a pause.
+        if let Some(asker) = asker.filter(|_| self.state.lock().pace.count()) {
             self.follow(asker);
         }
+        // Already now: what the program asks without waiting is not to take the processor from it.
+        self.lower_reader(self.state.lock());
     }
 
     fn follow(&self, asker: u32) {
@@ -165,35 +175,51 @@ impl Escort {
             return;
         }
         state.followed = followed;
-        if processor == state.pinned.map(|(_, processor)| processor) {
+        if processor == state.pinned.as_ref().map(Reader::processor) {
             return;
         }
-        let exposure = self.expose(state);
-        let this = exposure.1;
-        let reached = processor.filter(|to| this.is_ordinary() && this.pin(*to).is_ok());
-        let mut state = self.state.lock();
-        match reached {
-            Some(processor) => state.pinned = Some((this, processor)),
-            None => state.unpin(),
+        state.pinned = None;
+        let _exposure = self.expose(state);
+        let pinned = processor.and_then(Reader::pin);
+        self.state.lock().pinned = pinned;
+    }
+
+    /// Lowers this thread until further notice, if it is the pinned one.
+    fn lower_reader(&self, state: MutexGuard<'_, State>) {
+        if state.pinned.as_ref().is_some_and(|reader| reader.is_this() && reader.lowered.is_none())
+        {
+            let exposure = self.expose(state);
+            // Without the lock: this is where it loses a busy processor.
+            let lowered = Lowered::new(exposure.1);
+            if let Some(reader) = &mut self.state.lock().pinned {
+                reader.lowered = lowered;
+            }
         }
-        drop(state);
     }
 
     fn expose(&self, mut state: MutexGuard<'_, State>) -> Exposure<'_> {
-        let this = THIS.with(|this| *this);
+        let this = this_thread();
         state.exposed.push(this);
         Exposure(self, this)
     }
 
-    /// Whether this thread is to give way to the program with an answer of so many bytes.
+    /// Prepares to give way to the program with an answer of so many bytes. Whether this thread is to be lowered for that alone.
     fn give_way(&self, bytes: usize) -> Option<Exposure<'_>> {
         let mut state = self.state.lock();
         if bytes >= LARGE {
             state.leave();
             return None;
         }
-        let is_there = state.pinned.is_some_and(|(_, processor)| processor == sched_getcpu());
-        (is_there && self.is_allowed.load(SeqCst)).then(|| self.expose(state))
+        let is_allowed = self.is_allowed.load(SeqCst);
+        let reader =
+            state.pinned.as_ref().filter(|it| is_allowed && it.processor() == sched_getcpu())?;
+        MOUNT_REQUESTS_ESCORTED.add_one();
+        // Eager tasks carry the messages of others, too, and may begin threads.
+        if reader.is_this() && (reader.lowered.is_some() || !eager::is_under_way()) {
+            self.lower_reader(state);
+            return None;
+        }
+        Some(self.expose(state))
     }
 }
 
@@ -203,6 +229,11 @@ impl Company {
     /// Of the request that this thread has read last, while it works on that.
     pub(crate) fn here() -> Self {
         Self(SERVING.with_borrow(Clone::clone))
+    }
+
+    /// That request takes more than to tell what is known: a task, or a new thread, which would be born lowered.
+    pub(crate) fn rise() {
+        SERVING.with_borrow(|serving| serving.iter().for_each(|escort| escort.rise()));
     }
 
     /// That request goes without if `is_urgent`: what the program asks next without waiting is to be read at once.
@@ -217,25 +248,14 @@ impl Company {
         let Some(exposure) = self.0.as_ref().and_then(|escort| escort.give_way(bytes)) else {
             return send();
         };
-        MOUNT_REQUESTS_ESCORTED.add_one();
-        let _lowered = exposure.1.lower().map(|()| Lowered(exposure.1));
+        let _lowered = Lowered::new(exposure.1);
         send();
     }
 }
 
 impl Drop for Exposure<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        state.exposed.retain(|thread| *thread != self.1);
-        if state.exposed.is_empty() {
-            self.0.safe.notify_all();
-        }
-    }
-}
-
-impl Drop for Lowered {
-    fn drop(&mut self) {
-        let _ = self.0.raise(); // it was tried out
+        self.0.state.lock().exposed.retain(|thread| *thread != self.1);
     }
 }
 
@@ -245,13 +265,7 @@ impl State {
     /// For some requests.
     fn leave(&mut self) {
         self.pace.put_off();
-        self.unpin();
-    }
-
-    fn unpin(&mut self) {
-        if let Some((reader, _)) = self.pinned.take() {
-            reader.unpin();
-        }
+        self.pinned = None;
     }
 }
 

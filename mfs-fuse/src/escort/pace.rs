@@ -40,11 +40,11 @@ impl Pace {
         self.left = self.left.max(BETWEEN_LOOKS);
     }
 
-    /// A thread that `was_exposed` at the end has starved, or the program has found other work: one cannot be told from the other.
-    pub(super) fn end(&mut self, was_exposed: bool) {
+    /// It may only seem that a thread `has_starved`: the program may have found other work, which looks the same.
+    pub(super) fn end(&mut self, has_starved: bool) {
         if std::mem::take(&mut self.requests) >= WORTH {
             self.pause /= 2;
-        } else if was_exposed {
+        } else if has_starved {
             self.pause = (2 * self.pause).clamp(BETWEEN_LOOKS, LONGEST_PAUSE);
             self.left = self.pause;
         }
@@ -64,9 +64,9 @@ mod tests {
     fn pauses_grow_while_threads_starve_and_shrink_when_it_was_worth_it() {
         let mut pace = Pace::default();
         assert_eq!([(); 3].map(|()| until_look(&mut pace)), [1, 16, 16]);
-        let mut after_end = |requests, was_exposed| {
+        let mut after_end = |requests, has_starved| {
             (0..requests).for_each(|_| _ = pace.count());
-            pace.end(was_exposed);
+            pace.end(has_starved);
             until_look(&mut pace) - 1
         };
         assert_eq!(after_end(0, false), 0);

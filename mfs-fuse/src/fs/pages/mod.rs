@@ -485,6 +485,7 @@ impl Pages {
 
 /// Runs `work` on a thread that may block.
 pub(super) fn apart(work: impl FnOnce() + Send + 'static) {
+    crate::escort::Company::rise();
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(work)),
         // A thread that reads requests: it would wait for the READ that it has yet to answer.
