@@ -203,6 +203,17 @@ def streams(directory, inputs):
         yield f"{row}, client cold", (time.monotonic() - began) * 1e6 / read
 
 
+def quiet(directory, inputs):
+    """Threads in a directory whose missing names the kernel may remember."""
+    for threads in [8, 32]:
+        loop = lambda operation: each(f"{inputs}/loops {operation} {directory} 1000 0 {threads} 600")
+        loop("create")
+        cool(directory)
+        time.sleep(2.1)
+        yield f"rename one of 1,000 files in a quiet directory by {threads} threads", loop("rename")
+        loop("unlink")
+
+
 def sweep(directory, inputs):
     if not os.listdir(directory):
         run(f"tar xf {inputs}/tree.tar -C {directory}", 180)
@@ -685,7 +696,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams}
+    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -3,12 +3,16 @@
 use rustix::io::Errno;
 
 use super::actor::Actor;
+use super::messages::Quiet;
 use super::stage::{Two, cases};
+use super::sweeps::at_home;
 
 cases! {
     EVERYWHERE:
         a_name_that_was_missed_is_there_however_it_has_come,
         a_name_that_was_missed_is_there_while_its_directory_is_changed_here;
+    REMOTE:
+        threads_that_were_sent_back_once_use_what_is_remembered_again;
 }
 
 /// A way to make a name.
@@ -61,4 +65,16 @@ fn a_name_that_was_missed_is_there_while_its_directory_is_changed_here(two: &Two
         let changes = |b: &Actor| (0..3).try_for_each(|n| b.mkdir(&format!("{directory}/{n}")));
         assert_eq!(two.together(finds, changes), ((), Ok(())));
     }
+}
+
+/// They queue for the lock of the directory, so that the kernel cannot be told, and most are answered ESTALE once. While they count as
+/// having missed something each rename takes six lookups; without a listing it would take two.
+fn threads_that_were_sent_back_once_use_what_is_remembered_again(two: &Two<'_>) {
+    at_home(two, "mkdir -p d/e && cd d/e && seq 0 799 | xargs touch && sleep 2.1");
+    let program = "import concurrent.futures as futures, os; os.listdir('d/e'); os.path.exists('d/e/x')\n\
+        rename = lambda name: os.rename(f'd/e/{name}', f'd/e/new-{name}')\n\
+        list(futures.ThreadPoolExecutor(8).map(rename, range(800)))";
+    let quiet = Quiet::mount(two);
+    let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -I -c \"{program}\""))));
+    assert!(sent.get("Lookup").is_none_or(|lookups| *lookups < 2_000), "{sent:?}");
 }

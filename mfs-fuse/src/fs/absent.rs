@@ -21,6 +21,9 @@ use super::{Believed, MountedFs};
 /// A name at the top that no node can have, and for how long the kernel may miss it.
 const PROBE: (&[u8], Duration) = (b"is this missing?", Duration::from_secs(10));
 
+/// How long it is waited for when another has waited in vain: each who has queued for the directory's lock is likely to be the same.
+const OVERDUE: Duration = Duration::from_millis(2);
+
 /// What the kernel is told of a name.
 #[derive(Debug)]
 pub enum Named {
@@ -89,7 +92,8 @@ impl MountedFs {
     pub async fn end_absences(&self, asker: Asker, ino: InodeNo) -> Result<(), Errno> {
         let Some(Subject::File { node, .. }) = self.inodes.find(ino) else { return Ok(()) };
         let cache = self.cache.node(node);
-        let Some(OldAbsences { task, mut done, until }) = cache.old_absences(since_boot(), ino)
+        let Some(OldAbsences { task, began, mut done, until }) =
+            cache.old_absences(since_boot(), ino)
         else {
             return Ok(());
         };
@@ -105,15 +109,23 @@ impl MountedFs {
         if asker.is_listing() || asker.is_own() {
             return Ok(());
         }
+        let may_hold = || !self.cache.pages.locked.has(ino) && !asker.shares_directory();
+        // A second ESTALE would go to the program.
+        let tries_again = || asker.goes_by_path() && !self.has_missed(asker);
+        if clock::now() >= began + PATIENCE
+            && tokio::time::timeout(OVERDUE, done.changed()).await.is_err()
+            && may_hold()
+            && tries_again()
+        {
+            return self.unless_missed(asker, ino, Err(Errno::Stale));
+        }
         while tokio::time::timeout(PATIENCE, done.changed()).await.is_err() && clock::now() < until
         {
             if asker.is_killed() {
                 return Err(Errno::Intr);
             }
-            if !self.cache.pages.locked.has(ino) && !asker.shares_directory() {
-                // A second ESTALE would go to the program.
-                let tries_again = asker.goes_by_path() && !self.has_missed(asker);
-                let answer = if tries_again { Err(Errno::Stale) } else { Ok(()) };
+            if may_hold() {
+                let answer = if tries_again() { Err(Errno::Stale) } else { Ok(()) };
                 return self.unless_missed(asker, ino, answer);
             }
         }

@@ -216,12 +216,12 @@ impl MountedFs {
     /// The thread is told these attributes. If they are all that it wants, and not those of a directory on its way, it has what it had missed.
     pub(crate) fn has_looked_at(&self, asker: Asker, attr: &Attr) {
         if attr.kind != FileKind::Directory && self.has_missed(asker) && asker.only_looks() {
-            self.has_opened(asker);
+            self.has_finished(asker);
         }
     }
 
-    /// The thread has what it had missed.
-    pub(crate) fn has_opened(&self, asker: Asker) {
+    /// The thread has what it had missed, or has changed a name: its system call looks nothing up any more.
+    pub(crate) fn has_finished(&self, asker: Asker) {
         self.misses.end(asker.tid);
     }
 }

@@ -46,8 +46,8 @@ struct Directory {
     names: HashMap<FileName, Instant>,
     until: Instant,
     sorted: Instant,
-    /// The kernel is being told of them, until this is closed.
-    expiry: Option<watch::Receiver<()>>,
+    /// Since when the kernel is being told of them; until this is closed.
+    expiry: Option<(Instant, watch::Receiver<()>)>,
 }
 
 /// The missing names of a directory that may be there by now.
@@ -55,7 +55,9 @@ struct Directory {
 pub(in crate::fs) struct OldAbsences {
     /// For the first who asks: the names that the kernel is to be told of, and what he drops after [`NodeCache::end_absences`].
     pub(in crate::fs) task: Option<(Vec<FileName>, watch::Sender<()>)>,
-    /// Closed when it has been.
+    /// When that first one has asked.
+    pub(in crate::fs) began: Instant,
+    /// Closed when it has been told.
     pub(in crate::fs) done: watch::Receiver<()>,
     /// When it believes none of them any more by itself.
     pub(in crate::fs) until: Instant,
@@ -170,14 +172,14 @@ impl NodeCache {
         }
         let Directory { names, until, expiry, .. } = absences.directories.get_mut(&number)?;
         let mut task = None;
-        let done = expiry.get_or_insert_with(|| {
+        let (began, done) = expiry.get_or_insert_with(|| {
             let (doing, done) = watch::channel(());
             let awake = clock::now();
             let names = names.drain().filter(|(_, until)| awake < *until);
             task = Some((names.map(|(name, _)| name).collect(), doing));
-            done
+            (awake, done)
         });
-        Some(OldAbsences { task, done: done.clone(), until: *until })
+        Some(OldAbsences { task, began: *began, done: done.clone(), until: *until })
     }
 
     /// The kernel has been told of them all.
