@@ -476,7 +476,7 @@ impl Port {
         reply: impl Reply<Opened>,
     ) {
         if let Some(opened) = self.known_open(asker, ino, access, flags) {
-            self.fs.has_finished(asker);
+            self.fs.has_opened(asker);
             self.fs.tell_access(opened.fh).into_iter().for_each(|report| self.begin(report));
             return self.answer_open("open", (asker, opened.fh), reply, opened);
         }
@@ -485,7 +485,7 @@ impl Port {
             let open = fs.when_settled(|| fs.open(&request, ino, access, flags));
             let opened = fs.unless_missed(asker, ino, open.await);
             if let Ok(opened) = &opened {
-                fs.has_finished(asker);
+                fs.has_opened(asker);
                 fs.tell_access(opened.fh).into_iter().for_each(eager::spawn);
                 fs.prefetch(asker, opened.fh).into_iter().for_each(eager::spawn);
             }

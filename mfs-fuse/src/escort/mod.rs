@@ -9,7 +9,7 @@
 //! A lowered thread may starve. Invariant: threads are pinned or lowered only between [`Escort::allow`] and the return of
 //! [`Escort::end`]. All that time another reader keeps watch, who ends it when no request is read for a moment.
 //!
-//! Lock order: `Escort::state` is a leaf. A lowered thread may hold it, or any other lock of the mount but that of `readers`.
+//! Lock order: `Escort::state` is a leaf. A lowered thread may hold it, or any other lock, so [`Escort::end`] takes no other.
 
 mod pace;
 mod reader;

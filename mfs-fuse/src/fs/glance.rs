@@ -96,7 +96,7 @@ impl MountedFs {
             &op::Open { file: file.clone(), open, access, flags, proof: None },
             home,
         )?;
-        self.has_finished(asker);
+        self.has_opened(asker);
         let place = Place { node, file, home, backing: Backing::Local(local), is_root: false };
         Some(self.opened(caller, (ino, FileKind::Regular), place, open, (access, flags)))
     }

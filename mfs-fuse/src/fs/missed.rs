@@ -216,12 +216,20 @@ impl MountedFs {
     /// The thread is told these attributes. If they are all that it wants, and not those of a directory on its way, it has what it had missed.
     pub(crate) fn has_looked_at(&self, asker: Asker, attr: &Attr) {
         if attr.kind != FileKind::Directory && self.has_missed(asker) && asker.only_looks() {
-            self.has_finished(asker);
+            self.has_opened(asker);
         }
     }
 
-    /// The thread has what it had missed, or has changed a name: its system call looks nothing up any more.
-    pub(crate) fn has_finished(&self, asker: Asker) {
+    /// The thread has changed a name, after which its system call looks nothing up.
+    pub(super) fn has_changed_name(&self, asker: Asker) {
+        // All of other namespaces of processes have the number 0: another one may be trying again.
+        if asker.tid != 0 {
+            self.misses.end(asker.tid);
+        }
+    }
+
+    /// The thread has what it had missed.
+    pub(crate) fn has_opened(&self, asker: Asker) {
         self.misses.end(asker.tid);
     }
 }

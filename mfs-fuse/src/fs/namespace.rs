@@ -173,7 +173,7 @@ impl MountedFs {
         if linked.is_some() {
             attr = self.believed_anyhow(request, (place.node, home), attr).await;
         }
-        self.has_finished(request.asker);
+        self.has_changed_name(request.asker);
         Ok(self.trust_made((parent, &name), place.node, (home, linked.is_none()), attr))
     }
 
@@ -213,7 +213,7 @@ impl MountedFs {
         self.touch_root(request, place);
         self.has_removed_in(parent);
         self.lease_for_removals(request, parent, place).await;
-        self.has_finished(request.asker);
+        self.has_changed_name(request.asker);
         Ok(removed)
     }
 
@@ -447,7 +447,7 @@ impl MountedFs {
         }
         self.touch_root(request, &source);
         self.touch_root(request, &target);
-        self.has_finished(request.asker);
+        self.has_changed_name(request.asker);
         Ok(())
     }
 }
