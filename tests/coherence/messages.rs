@@ -229,26 +229,28 @@ fn a_file_is_made_written_and_closed_by_two_messages(two: &Two<'_>) {
     assert!(released < 300, "{released} messages for the closing");
 }
 
-/// As git checks files out. Who writes on after his look has that kept back again.
+/// As git checks files out. Who writes on after his look has that kept back again, at once if he did with his last file, as numpy.save.
 fn a_look_before_closing_takes_no_message_of_its_own(two: &Two<'_>) {
     let quiet = Quiet::mount(two);
-    let written = |(files, looks): (u32, u32)| {
+    let written = |(files, looks, going_on): (u32, u32, u32)| {
         let program = format!(
             "import os
 for n in range({files}):
-    f = os.open(f'{looks}-{{n}}', os.O_WRONLY | os.O_CREAT, 0o644)
+    f = os.open(f'{looks}-{going_on}-{{n}}', os.O_WRONLY | os.O_CREAT, 0o644)
     for look in range({looks}):
         for _ in range(5): os.write(f, b'x')
         assert os.fstat(f).st_size == 5 * look + 5
+    if n < {going_on}: os.write(f, b'y'); os.write(f, b'z')
     os.close(f)"
         );
         quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{program}\""))))["Write"]
     };
-    for files_and_looks in [(100, 1), (1, 100)] {
-        let messages = written(files_and_looks);
-        assert!((100..120).contains(&messages), "{messages} for {files_and_looks:?}");
+    for way in [(100, 1, 0), (1, 100, 0), (50, 1, 50), (99, 1, 1)] {
+        let messages = written(way);
+        assert!((100..120).contains(&messages), "{messages} for {way:?}");
     }
-    assert_eq!(two.b.get("100-0").unwrap(), [b'x'; 500]);
+    assert_eq!(two.b.get("100-0-0").unwrap(), [b'x'; 500]);
+    assert_eq!(two.b.get("1-50-49").unwrap(), b"xxxxxyz");
 }
 
 /// A new directory is known to be empty, and times, owner and mode go home with what was written.

@@ -115,7 +115,11 @@ impl MountedFs {
         self.settle_backlog(asker, open).await?;
         let number = open.bring_home(asker).await?;
         let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
-        let is_last = used.inspect(|used| used.writes(data.len())).is_some_and(Used::is_brief);
+        if let Some(used) = used {
+            used.writes(data.len());
+            self.cache.behind.writes_on.note(asker.tid, used);
+        }
+        let is_last = used.is_some_and(Used::is_brief);
         let unleased = || self.cache.behind.begin_unleased(key, self.cache.node(open.node));
         let returning = is_last.then(unleased).flatten();
         let write = op::Write {

@@ -45,6 +45,30 @@ pub struct Used {
     unleased_reads: AtomicU32,
 }
 
+/// The thread that has last written on after a look at his file, as numpy.save does with each; 0: none.
+#[derive(Debug, Default)]
+pub(in crate::fs) struct WritesOn(AtomicU32);
+
+// === impl WritesOn ===
+
+impl WritesOn {
+    /// A thread writes without the lease.
+    pub(in crate::fs) fn note(&self, thread: u32, used: &Used) {
+        if used.was_looked_at() {
+            self.0.store(thread, Relaxed);
+        }
+    }
+
+    /// It has closed a file right after its look.
+    fn ends(&self, thread: u32) {
+        let _ = self.0.compare_exchange(thread, 0, Relaxed, Relaxed); // or it is another's
+    }
+
+    fn is(&self, thread: u32) -> bool {
+        thread != 0 && self.0.load(Relaxed) == thread
+    }
+}
+
 // === impl Used ===
 
 impl Used {
@@ -92,6 +116,10 @@ impl Used {
         self.unleased_reads.store(0, Relaxed);
     }
 
+    fn was_looked_at(&self) -> bool {
+        self.looked.load(Relaxed)
+    }
+
     fn has_returned(&self, used: Duration) {
         self.returned.store(true, Relaxed);
         *self.read_since.lock() = Some((used, 0));
@@ -125,6 +153,9 @@ impl MountedFs {
         let used = self.cache.behind.files.lock().get(&key).map(|file| file.used);
         let last = self.cache.behind.take_last(key, Some(handle), &self.cache.node(open.node));
         if let Some(last) = last {
+            if home.used().was_looked_at() && last.0.parts.bytes() == 0 {
+                self.cache.behind.writes_on.ends(asker.tid);
+            }
             home.used().has_returned(used.unwrap_or_default());
             let _ = unless_killed(asker, self.send_anyway(key, last, None, turn)).await?;
         }
@@ -134,7 +165,7 @@ impl MountedFs {
     /// Takes home what is kept back of a file whose attributes are asked for. Whether anything was written.
     ///
     /// Who only writes a file and then looks at it mostly closes it next, as git(1) does with each that it checks out: so the
-    /// lease goes along. If he writes on, that takes one message, and is not tried again.
+    /// lease goes along. If he writes on, that takes one message, and is not tried again with this file, nor with his next ones.
     ///
     /// # Errors
     /// EINTR if who waits is killed.
@@ -171,7 +202,7 @@ impl WriteBehind {
         (!files.contains_key(&key)).then(|| begin_return(cache, key))
     }
 
-    /// Takes note of a look at what is kept back. Whether it is the first, and by who only writes the file, alone.
+    /// Takes note of a look at what is kept back. Whether it is the first, and by who only writes the file, alone, and is likely done.
     fn is_first_look(&self, key: Key, asker: Asker) -> bool {
         let written = |file: &File| Some(Arc::clone(&file.batch.as_ref()?.handle));
         let handle = self.files.lock().get(&key).and_then(written);
@@ -181,6 +212,7 @@ impl WriteBehind {
             && open.home_open().is_some_and(|home| {
                 !home.is_used_by_others() && !home.used().looked.swap(true, Relaxed)
             })
+            && !self.writes_on.is(asker.tid)
     }
 
     /// Takes out what is written last under the lease, be it nothing if there is a `handle` for that; to be called in the

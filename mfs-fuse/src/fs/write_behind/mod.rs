@@ -41,6 +41,7 @@ use mfs::types::{Attr, DataVersion, Errno, InodeNo, Leases, NodeId, SetAttr};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 pub use self::closing::Used;
+use self::closing::WritesOn;
 use self::given_up::GivenUp;
 use self::locks::Locks;
 use self::parts::Parts;
@@ -75,6 +76,8 @@ pub struct WriteBehind {
     /// Files that are read all over are not counted there, but here.
     reserve: Reserve,
     given_up: GivenUp,
+    /// Who keeps the lease when he looks at what he has written.
+    pub(super) writes_on: WritesOn,
     /// Who writes them.
     fs: OnceLock<Weak<MountedFs>>,
 }
