@@ -62,6 +62,11 @@ impl Coherence {
         self.ask(id, Event::Extend { id, touches }, job, resume)
     }
 
+    /// Announces that a change sets attributes of a file that it has made. It does not wait: nobody else can know that yet.
+    pub(in crate::rpc) fn extend_to_new(&self, id: ChangeId, ino: InodeNo) {
+        self.step(Event::Extend { id, touches: vec![(ino, Leases::ATTRIBUTES)] });
+    }
+
     /// A change that goes on until the hold is dropped. Nothing waits for it to be admitted: what others
     /// remember of the file has been asked back by the change it came from.
     pub(in crate::rpc) fn change_for_long(

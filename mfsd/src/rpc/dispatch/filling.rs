@@ -4,8 +4,8 @@
 //! which its client hears that it is not filled. To write the same once more does no harm unless others have written it
 //! since: then it is theirs (`Export::take_up`).
 
-use mfs::types::OpenId;
 use mfs::types::op::{Contents, Operation, Outcome};
+use mfs::types::{OpenId, SetAttr};
 
 use super::Job;
 use crate::rpc::opens_of::OpensOf;
@@ -25,6 +25,10 @@ impl<T: Tree> Job<T> {
         let Some(contents) = &create.contents else { return };
         let is_alone = self.is_alone_in(&create.parent);
         let Some(opens) = self.opens().ok().filter(|_| is_alone) else { return };
+        // The whole file system tells of what is set, which would count as a local change: the answer could not be remembered.
+        if let Some(change) = self.change.as_ref().filter(|_| contents.set != SetAttr::default()) {
+            self.dispatch.coherence.extend_to_new(change.id(), opened.entry.attr.ino);
+        }
         let is_whole = self.write_contents(contents, create.open, &opens);
         let attr = opens.find(create.open).and_then(|open| T::attr_of_open(&open).ok());
         let Some(attr) = attr else { return };
