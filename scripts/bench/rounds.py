@@ -145,6 +145,33 @@ def unpacks(directory, inputs):
         run(["rm", "-r", top])
 
 
+def saves(directory, _inputs):
+    """Programs that look at each file while they write it, or come back to it by its name."""
+    os.chdir(tempfile.mkdtemp(dir=directory))
+    def save(number):
+        with open(f"{number}.npy", "wb", buffering=0) as file:
+            file.write(bytes(128))
+            os.fstat(file.fileno())
+            file.write(bytes(77_824))
+            file.write(bytes(2176))
+    yield "write a file of 80 KB as numpy.save does", growth.each(save, range(300))
+    def unzip(number):
+        file = growth.create(name := f"{number // 2}/{number}")
+        os.write(file, bytes(4096))
+        os.fchmod(file, 0o644)
+        os.close(file)
+        os.utime(name, (number, number))
+    run("mkdir $(seq 0 149)")
+    yield "write one of 4 KiB as unzip does", growth.each(unzip, range(300))
+    def replace(number):
+        Path("new").write_bytes(bytes(4096))
+        os.rename("new", name := f"{number}.pyc")
+        return looks and os.stat(name)
+    for row, looks in [("write one and rename it", False), ("the same with a stat after it, as pip does", True)]:
+        yield row, growth.each(replace, range(300 * looks, 300 * looks + 300))
+    run("rm -r ./*")
+
+
 def walk(directory, inputs):
     if not os.listdir(directory):
         run(f"tar xf {inputs}/tree-small.tar -C {directory}")
@@ -696,7 +723,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet}
+    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

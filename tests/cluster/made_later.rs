@@ -313,6 +313,45 @@ for n in range(200):
     assert!(n1.sent("Lookup") < 50 && recalls < 50, "{figures}");
 }
 
+/// As unzip(1) sets the times of each. What the answer to its creation has told holds no longer than until another changes it.
+#[test]
+fn so_does_who_has_set_its_attributes() {
+    let cluster = cluster(2);
+    let program = "import time
+for n in range(200): put(n); time.sleep(0.01 * (n % 2)); assert os.stat(str(n)).st_mtime == n
+pause(); print({os.stat(str(n)).st_mode & 0o777 for n in range(200)})";
+    let modes = run(&cluster, "d", program, || {
+        let n1 = cluster.node(1);
+        assert!(n1.sent("Lookup") + n1.sent("ReadDir") < 30, "{}", n1.mount_figures());
+        cluster.node(2).run("chmod 7 /mfs/n2/data/d/*");
+    });
+    assert_eq!(modes, "{7}");
+}
+
+/// Else a machine that fails then would leave an empty file in the place of a whole one.
+#[test]
+fn a_closed_file_replaces_another_only_when_its_home_has_its_bytes() {
+    let cluster = cluster(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("mkfifo /run/mfs/go-on");
+    n2.kill_daemon();
+    n2.start_failing("apply:Write@1=hold");
+    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+    n2.run("echo old >/data/f");
+    // The question for the figures is one of them.
+    let waits = || n1.mount_figures()["mfs_mount_requests_waiting"].as_u64() >= Some(3);
+    std::thread::scope(|scope| {
+        scope.spawn(|| n1.run("cd /mfs/n2/data && python3 -c \"import os; open('g', 'w').write('new'); os.rename('g', 'f')\""));
+        eventually("the close and the rename wait", LONG, || {
+            n1.sent("Write") > 0 && (waits() || n1.sent("Rename") > 0)
+        });
+        let meanwhile = (n1.sent("Rename"), n2.run("cat /data/f"));
+        n2.run("echo >/run/mfs/go-on");
+        assert_eq!(meanwhile, (0, "old".to_owned()));
+    });
+    assert_eq!(n2.run("cat /data/f"), "new");
+}
+
 /// Each would be waited for all the same, and take eight requests of the kernel in place of six.
 #[test]
 fn the_files_of_who_looks_at_each_at_once_are_not_made_later() {

@@ -380,6 +380,7 @@ impl MountedFs {
         if source.node != target.node {
             return Err(Errno::XDev);
         }
+        let exchange = flags.contains(RenameFlags::EXCHANGE);
         let kernels = ((from.0, &from.1), (to.0, &to.1));
         let (from, to) = ((source.home, &from.1), (target.home, &to.1));
         let cache = self.cache.node(source.node);
@@ -397,12 +398,15 @@ impl MountedFs {
         for file in other.into_iter().chain(moved.filter(|_| source.home != target.home)) {
             self.settle_later(request.asker, (source.node, file)).await?;
         }
+        // A file that is put into its place is whole there, also if this machine fails now, as with `auto_da_alloc` of ext4(5).
+        for file in moved.into_iter().chain(other.filter(|_| exchange)) {
+            self.settle_closed(request.asker, (source.node, file)).await?;
+        }
         let change = Changing::begin_rename(
             Arc::clone(&cache),
             (source.reached(), from.1),
             (target.reached(), to.1),
         );
-        let exchange = flags.contains(RenameFlags::EXCHANGE);
         let replaced = change.victim().filter(|last| !exchange && other == Some(*last));
         let rename = op::Rename {
             parent: source.file.clone(),
