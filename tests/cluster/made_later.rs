@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mfs_tests::{Cluster, Node, Setup, eventually};
 
-const LONG: Duration = Duration::from_secs(60);
+pub(super) const LONG: Duration = Duration::from_secs(60);
 
 const UNANSWERED: &str = "mfs_server_recalls_unanswered_total";
 
@@ -22,14 +22,14 @@ def told(call, *words):
     except OSError as error: return errno.errorcode[error.errno]
 ";
 
-fn cluster(nodes: u32) -> Cluster {
+pub(super) fn cluster(nodes: u32) -> Cluster {
     let cluster = Setup::nodes(nodes).mfs_only().up();
     cluster.node(2).run("mkdir -p /data && chmod 777 /data");
     cluster
 }
 
 /// Runs a program on n1 in `/data/NAME` of n2; `then` is done when it pauses. What it says after that.
-fn run(cluster: &Cluster, name: &str, program: &str, then: impl FnOnce()) -> String {
+pub(super) fn run(cluster: &Cluster, name: &str, program: &str, then: impl FnOnce()) -> String {
     cluster.node(1).run_paused(
         &format!("{BEGINNING}{program}"),
         &[&format!("/mfs/n2/data/{name}")],
@@ -37,8 +37,17 @@ fn run(cluster: &Cluster, name: &str, program: &str, then: impl FnOnce()) -> Str
     )
 }
 
+/// Has n2's mfsd stand still at this fail point, until `/run/mfs/go-on` is written there.
+fn hold(cluster: &Cluster, point: &str) {
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("mkfifo /run/mfs/go-on");
+    n2.kill_daemon();
+    n2.start_failing(point);
+    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+}
+
 /// Whether a directory has the files that `put` makes of the numbers below this one, and no others.
-fn has_all(node: Node<'_>, directory: &str, files: u32) -> bool {
+pub(super) fn has_all(node: Node<'_>, directory: &str, files: u32) -> bool {
     let look = format!(
         "import os; os.chdir('{directory}')
 assert sorted(map(int, os.listdir())) == list(range({files}))
@@ -56,10 +65,7 @@ fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for(
     let cluster = cluster(2);
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     // Not stopped: to a home that is silent for long all would be sent again.
-    n2.run("mkfifo /run/mfs/go-on");
-    n2.kill_daemon();
-    n2.start_failing("apply:Create@1=hold");
-    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+    hold(&cluster, "apply:Create@1=hold");
     let program = "pause(); [put(n) for n in range(40)]; print('done')";
     assert_eq!(run(&cluster, "d", program, || {}), "done");
     assert_eq!(n2.root().join("data/d").read_dir().expect("it is there").count(), 0);
@@ -333,10 +339,7 @@ pause(); print({os.stat(str(n)).st_mode & 0o777 for n in range(200)})";
 fn a_closed_file_replaces_another_only_when_its_home_has_its_bytes() {
     let cluster = cluster(2);
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n2.run("mkfifo /run/mfs/go-on");
-    n2.kill_daemon();
-    n2.start_failing("apply:Write@1=hold");
-    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+    hold(&cluster, "apply:Write@1=hold");
     n2.run("echo old >/data/f");
     // The question for the figures is one of them.
     let waits = || n1.mount_figures()["mfs_mount_requests_waiting"].as_u64() >= Some(3);
@@ -366,16 +369,42 @@ for n in range(300):
     assert!(requests < 7 * 300, "{figures}");
 }
 
+#[test]
+fn nor_are_those_of_two_who_do_so_in_turns() {
+    let cluster = cluster(2);
+    let program = "from concurrent.futures import ThreadPoolExecutor
+def make(n):
+    f = os.open(str(n), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+    os.fstat(f); os.write(f, text(n)); os.close(f)
+pause(); threads = [ThreadPoolExecutor(1), ThreadPoolExecutor(1)]
+for n in range(300): threads[n % 2].submit(make, n).result()";
+    run(&cluster, "d", program, || {});
+    let figures = cluster.node(1).mount_figures();
+    let requests = figures["mfs_mount_requests_total"].as_u64().expect("a count");
+    assert!(requests < 7 * 300, "{figures}");
+}
+
+/// As pip does with each that it compiles.
+#[test]
+fn a_file_that_was_written_and_renamed_is_looked_at_without_a_message() {
+    let cluster = cluster(2);
+    let program = "pause()
+for n in range(100):
+    with open('new', 'wb') as file: file.write(text(n))
+    os.rename('new', str(n)); assert os.stat(str(n)).st_size == len(text(n))";
+    run(&cluster, "d", program, || {});
+    let n1 = cluster.node(1);
+    assert_eq!(n1.sent("Rename"), 100);
+    assert!(n1.sent("GetAttr") + n1.sent("Lookup") < 40, "{}", n1.mount_figures());
+}
+
 /// Else a call would wait for a silent home twice, each time as long as `timeo=` says.
 #[test]
 fn a_lookup_is_sent_though_the_writes_of_its_file_are_not_answered() {
     let cluster = Setup::nodes(2).mounted("hard").mfs_only().up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n2.run("mkfifo /run/mfs/go-on");
-    n2.kill_daemon();
     // The first one, of no bytes, goes with the creation.
-    n2.start_failing("apply:Write@2=hold");
-    eventually("n1 finds it again", LONG, || n1.try_run("ls /mfs/n2/data").status.success());
+    hold(&cluster, "apply:Write@2=hold");
     let program = "import threading
 f = os.open('new', os.O_WRONLY | os.O_CREAT | os.O_EXCL); os.fstat(f); os.write(f, text(1))
 renaming = threading.Thread(target=os.rename, args=('new', 'old')); renaming.start()

@@ -249,6 +249,14 @@ for n in range({files}):
         let messages = written(way);
         assert!((100..120).contains(&messages), "{messages} for {way:?}");
     }
+    let in_turns = "import os; from concurrent.futures import ThreadPoolExecutor
+def save(n):
+    f = os.open(str(n), os.O_WRONLY | os.O_CREAT, 0o644)
+    os.write(f, b'x'); os.fstat(f); os.write(f, b'y'); os.write(f, b'z'); os.close(f)
+threads = [ThreadPoolExecutor(1), ThreadPoolExecutor(1)]
+for n in range(50): threads[n % 2].submit(save, n).result()";
+    let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{in_turns}\""))));
+    assert!((100..120).contains(&sent["Write"]), "each of two threads has its habit: {sent:?}");
     assert_eq!(two.b.get("100-0-0").unwrap(), [b'x'; 500]);
     assert_eq!(two.b.get("1-50-49").unwrap(), b"xxxxxyz");
 }

@@ -20,6 +20,7 @@ mod backlog;
 mod bound;
 mod brief;
 mod busy;
+mod by_thread;
 pub mod cache;
 mod call_line;
 mod calls;

@@ -8,10 +8,9 @@ const IN_VAIN: u32 = 4;
 /// when it is through with its settings.
 const TRIED: u32 = 64;
 
-/// That of the thread whose file was made last.
+/// That of one thread.
 #[derive(Debug, Default)]
 pub(super) struct Habit {
-    thread: u32,
     /// How many were or would have been made later in vain, in a row.
     in_vain: u32,
     /// How many were not made later since.
@@ -21,9 +20,9 @@ pub(super) struct Habit {
 // === impl Habit ===
 
 impl Habit {
-    /// Whether the file that a thread asks for now is to be made later.
-    pub(super) const fn defers(&mut self, thread: u32) -> bool {
-        if thread != self.thread || self.in_vain < IN_VAIN {
+    /// Whether the file that he asks for now is to be made later.
+    pub(super) const fn defers(&mut self) -> bool {
+        if self.in_vain < IN_VAIN {
             return true;
         }
         self.passed = self.passed % self.in_vain + 1;
@@ -31,10 +30,9 @@ impl Habit {
     }
 
     /// Such a file goes home; `is_empty`: with nothing of what was done to it.
-    pub(super) fn note(&mut self, thread: u32, is_empty: bool) {
-        let before = if thread == self.thread { self.in_vain + self.passed.max(1) } else { 1 };
-        let in_vain = if is_empty { TRIED.min(before) } else { 0 };
-        *self = Self { thread, in_vain, passed: 0 };
+    pub(super) fn note(&mut self, is_empty: bool) {
+        let in_vain = if is_empty { TRIED.min(self.in_vain + self.passed.max(1)) } else { 0 };
+        *self = Self { in_vain, passed: 0 };
     }
 }
 
@@ -43,10 +41,10 @@ mod tests {
     use super::*;
 
     /// How many of 1,000 files of a thread are made later.
-    fn deferred(habit: &mut Habit, thread: u32, is_empty: bool) -> usize {
+    fn deferred(habit: &mut Habit, is_empty: bool) -> usize {
         let files = (0..1_000).filter(|_| {
-            habit.defers(thread) && {
-                habit.note(thread, is_empty);
+            habit.defers() && {
+                habit.note(is_empty);
                 true
             }
         });
@@ -56,10 +54,9 @@ mod tests {
     #[test]
     fn few_are_made_later_in_vain_and_all_again_when_that_is_of_use() {
         let mut habit = Habit::default();
-        assert_eq!(deferred(&mut habit, 1, true), 22);
-        assert!(habit.defers(2), "another thread has its own");
-        assert!(deferred(&mut habit, 1, false) > 1_000 - TRIED as usize);
-        (0..5).for_each(|_| habit.note(1, true));
-        assert_eq!(deferred(&mut habit, 1, false), 996, "a short habit is soon over");
+        assert_eq!(deferred(&mut habit, true), 22);
+        assert!(deferred(&mut habit, false) > 1_000 - TRIED as usize);
+        (0..5).for_each(|_| habit.note(true));
+        assert_eq!(deferred(&mut habit, false), 996, "a short habit is soon over");
     }
 }

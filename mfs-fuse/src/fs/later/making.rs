@@ -62,7 +62,7 @@ impl Making {
         let _ = timeout(LATEST, self.under_way.due(self.unmade.closed.notified())).await; // either way
         let contents = self.unmade.take(since_boot());
         let is_empty = contents.data.is_empty() && !contents.closes;
-        self.under_way.later.habit.lock().note(self.unmade.maker.tid, is_empty);
+        self.under_way.later.habits.note(self.unmade.maker.tid, |habit| habit.note(is_empty));
         let mut made = self.make(&self.create.name, &contents).await;
         let is_copy = made.answer.result == Err(Errno::Exist);
         if is_copy {

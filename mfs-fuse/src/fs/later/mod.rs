@@ -12,7 +12,7 @@
 //! What could not be done is told by the next fsync(2) of its directory, and logged. Programs then wait for that home for a
 //! while, and so hear of the next refusal themselves.
 //!
-//! Lock order: `Later::changes` before the lock of a `Setting`; that, `Later::habit` and `Later::clearing` are leaves.
+//! Lock order: `Later::changes` before the lock of a `Setting`; that and `Later::clearing` are leaves.
 
 mod batch;
 mod clearing;
@@ -39,6 +39,7 @@ use self::habit::Habit;
 use self::setting::Setting;
 pub(super) use self::unmade::UnmadeFiles;
 use super::MountedFs;
+use super::by_thread::ByThread;
 use super::cache::{Cache, Changing};
 use super::inode_map::Subject;
 use super::pages::Key;
@@ -55,7 +56,7 @@ pub struct Later {
     /// How many those are.
     count: AtomicUsize,
     batch: Batch,
-    habit: Mutex<Habit>,
+    habits: ByThread<Habit>,
     clearing: Mutex<Clearing>,
 }
 

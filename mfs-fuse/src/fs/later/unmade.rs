@@ -21,6 +21,7 @@ use mfs::types::op::{self, Contents, MAX_OPENED};
 use mfs::types::{Access, Attr, Errno, FileKind, FileName, InodeNo, OpenFlags, SetAttr, Xattrs};
 use tokio::sync::Notify;
 
+use super::habit::Habit;
 use super::making::Making;
 use super::{Awaited, Change, Part};
 use crate::fs::backing::Backing;
@@ -163,7 +164,7 @@ impl MountedFs {
         if !is_plain || !cache.makes_later(now, asker.uid, at) || asker.job().is_some() {
             return None;
         }
-        self.cache.later.habit.lock().defers(asker.tid).then_some(())?;
+        self.cache.later.habits.with(asker.tid, Habit::defers).unwrap_or(true).then_some(())?;
         let Ok(Backing::Remote(remote)) = self.nodes.backing_of(node, &directory) else {
             return None;
         };

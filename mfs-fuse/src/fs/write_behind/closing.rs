@@ -16,6 +16,7 @@ use mfs::sync::Mutex;
 use mfs::types::{Access, DataVersion, Errno, Leases};
 
 use super::{Batch, File, IDLE, Key, MountedFs, WriteBehind, unless_killed};
+use crate::fs::by_thread::ByThread;
 use crate::fs::cache::{Changing, NodeCache};
 use crate::fs::handle_map::Handle;
 use crate::fs::own_reads::asks;
@@ -45,9 +46,9 @@ pub struct Used {
     unleased_reads: AtomicU32,
 }
 
-/// The thread that has last written on after a look at his file, as numpy.save does with each; 0: none.
+/// The threads that have written on after their last look at a file, as numpy.save does with each.
 #[derive(Debug, Default)]
-pub(in crate::fs) struct WritesOn(AtomicU32);
+pub(in crate::fs) struct WritesOn(ByThread<bool>);
 
 // === impl WritesOn ===
 
@@ -55,17 +56,17 @@ impl WritesOn {
     /// A thread writes without the lease.
     pub(in crate::fs) fn note(&self, thread: u32, used: &Used) {
         if used.was_looked_at() {
-            self.0.store(thread, Relaxed);
+            self.0.note(thread, |writes_on| *writes_on = true);
         }
     }
 
     /// It has closed a file right after its look.
     fn ends(&self, thread: u32) {
-        let _ = self.0.compare_exchange(thread, 0, Relaxed, Relaxed); // or it is another's
+        self.0.with(thread, |writes_on| *writes_on = false);
     }
 
     fn is(&self, thread: u32) -> bool {
-        thread != 0 && self.0.load(Relaxed) == thread
+        self.0.with(thread, |writes_on| *writes_on) == Some(true)
     }
 }
 
