@@ -121,8 +121,8 @@ impl MountedFs {
             seen: None,
         };
         let backing = given.map_or(&place.backing, |o| &o.backing);
-        self.bring_home(place.node, place.home).await;
         let key = (place.node, place.home);
+        self.bring_home_before(key, &change.set).await;
         // Not with a length: the kernel holds back what was stored then.
         if change.set.is_undone_by_writing() && change.set.size.is_none() {
             self.write_pages(request.asker, key).await?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mfs::client::Returns;
 use mfs::clock::since_boot;
 use mfs::types::op;
-use mfs::types::{Access, Attr, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags};
+use mfs::types::{Access, Attr, Errno, FileKind, InodeNo, Leases, NodeId, OpenFlags, SetAttr};
 use mfs::wire::features;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -22,6 +22,7 @@ use super::handle_map::{Fh, Handle, HandleMap, Leaving, OpenFile, OpenedHere, Op
 use super::inode_map::Subject;
 use super::io::{Keeps, Opened};
 use super::known::{Ask, counted};
+use super::pages::Key;
 use super::process::Asker;
 use super::rights::{is_allowed, is_entitled, plain_caller};
 use super::{MountedFs, Place, Request};
@@ -281,6 +282,16 @@ impl MountedFs {
     pub(super) async fn bring_home(&self, node: NodeId, home: InodeNo) {
         bring_all(self.handles.here(node, Some(home))).await;
     }
+
+    /// The same unless this is set of it, after which they can be told as well: rsync(1) opens each file to give it its mode.
+    /// The home asks for them as before, since it takes no lease from a session for its own change.
+    pub(super) async fn bring_home_before(&self, (node, home): Key, set: &SetAttr) {
+        let opens = self.handles.here(node, Some(home));
+        let attr = || self.cache.node(node).attr_if_held(since_boot(), home);
+        if !opens.is_empty() && !attr().is_some_and(|attr| only_widens(set, &attr)) {
+            bring_all(opens).await;
+        }
+    }
 }
 
 // === impl HandleMap ===
@@ -312,6 +323,13 @@ impl Openings for HandleMap {
     fn has_files(&self, node: NodeId) -> bool {
         self.has_files_here(node, None)
     }
+}
+
+/// Whether all who may open a file that is like this may do so after that is set of it, and read the same. With an access control
+/// list more bits may mean fewer rights: it counts only while the group has any (fs/namei.c, `acl_permission_check`).
+fn only_widens(set: &SetAttr, attr: &Attr) -> bool {
+    (set.size, set.uid, set.gid) == (None, None, None)
+        && set.mode.is_none_or(|mode| attr.mode & !mode == 0 && attr.xattrs.lacks_acls())
 }
 
 /// Tells a home of opens, of many at a time: who waits for it does so for a round trip, not for each of them.
