@@ -394,10 +394,12 @@ impl fuser::Filesystem for Port {
         reply: fuser::ReplyEmpty,
     ) {
         let (asker, ino, name) = (asker(r), ino(number), XattrName::from_os(name));
-        let value = Bytes::copy_from_slice(value);
-        self.answer_in(ino, "setxattr", reply, move |fs| async move {
-            fs.setxattr(&Request::of(asker), ino, name?, value, xattr_mode(flags)?).await
-        });
+        self.set_extended(
+            (asker, ino),
+            (name.map_err(Errno::from), value),
+            xattr_mode(flags),
+            reply,
+        );
     }
 
     fn getxattr(
@@ -438,6 +440,9 @@ impl fuser::Filesystem for Port {
         reply: fuser::ReplyEmpty,
     ) {
         let (asker, ino, name) = (asker(r), ino(number), XattrName::from_os(name));
+        if name.as_ref().is_ok_and(|name| self.fs.removes_nothing(asker, ino, name)) {
+            return Self::answer_known("removexattr", reply, Ok(()));
+        }
         self.answer_in(ino, "removexattr", reply, move |fs| async move {
             fs.removexattr(&Request::of(asker), ino, name?).await
         });

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use mfs::eager;
 use mfs::telemetry::metrics::{MOUNT_REQUESTS, MOUNT_REQUESTS_WAITING};
 use mfs::types::op::{LockKind, LockRange};
-use mfs::types::{Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags, SetAttr};
+use mfs::types::{
+    Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags, SetAttr, SetXattrMode, XattrName,
+};
 
 use crate::contain;
 use crate::escort::Company;
@@ -424,6 +426,27 @@ impl Port {
                 fs.unless_missed(asker, ino, change.await)
             },
         );
+    }
+
+    /// Sets an extended attribute, and lets its home do it later if it is a mode that may wait.
+    pub(crate) fn set_extended(
+        &self,
+        (asker, ino): (Asker, InodeNo),
+        (name, value): (Result<XattrName, Errno>, &[u8]),
+        mode: Result<SetXattrMode, Errno>,
+        reply: impl Reply<()>,
+    ) {
+        if let Some(set) = name.as_ref().ok().and_then(|name| self.fs.as_chmod(ino, name, value))
+            && let Some((_, work)) = self.fs.set_directory_later(asker, ino, &set)
+        {
+            self.fs.has_set_minimal_list(asker, ino);
+            Self::answer_known("setxattr", reply, Ok(()));
+            return work.into_iter().for_each(|work| self.begin(work));
+        }
+        let value = Bytes::copy_from_slice(value);
+        self.answer_in(ino, "setxattr", reply, move |fs| async move {
+            fs.setxattr(&Request::of(asker), ino, name?, value, mode?).await
+        });
     }
 
     /// Removes a file, and lets its home do it later if that may be.

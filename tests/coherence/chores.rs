@@ -14,6 +14,9 @@ cases! {
         a_file_is_rewritten_and_read_by_three_messages,
         a_small_file_is_copied_with_its_mode_by_three_messages,
         a_mode_that_is_set_by_a_list_replaces_the_list_and_keeps_other_bits,
+        a_directory_is_copied_without_removing_the_list_that_it_lacks,
+        a_file_that_is_opened_to_be_given_its_mode_is_opened_once,
+        and_stays_open_whatever_becomes_of_it,
         holes_of_a_new_file_are_read_without_a_message,
         a_hole_is_asked_for_once_while_nobody_writes,
         holes_of_small_files_are_asked_for_only_where_there_are_zeros,
@@ -102,6 +105,48 @@ fn a_mode_that_is_set_by_a_list_replaces_the_list_and_keeps_other_bits(two: &Two
     let local = two.at_home().shell(&work("local"));
     assert!(local.contains("1641"), "{local}");
     assert_eq!(two.a.shell(&work("remote")), local);
+}
+
+fn a_directory_is_copied_without_removing_the_list_that_it_lacks(two: &Two<'_>) {
+    let home = two.at_home();
+    home.shell("mkdir old lists; setfacl -d -m u:7:r lists; cd old; seq 50 | xargs mkdir; chmod 750 1*; chmod +t 2*; chmod g+s 3*");
+    let quiet = Quiet::mount(two);
+    let (_, sent) = cost(two, &quiet, "cp -a old new");
+    assert!(sent.get("RemoveXattr").is_none_or(|count| *count < 25), "{sent:?}");
+    // There each is born with both lists.
+    quiet.run("cp -a old lists/new");
+    let [old, new, below] =
+        ["old", "new", "lists/new"].map(|at| home.shell(&format!("cd {at}; getfacl -n . *")));
+    assert_eq!((&new, &below), (&old, &old));
+}
+
+/// As rsync does with each that it has received. Too few for any to be fetched ahead.
+fn a_file_that_is_opened_to_be_given_its_mode_is_opened_once(two: &Two<'_>) {
+    let program = "import os
+for n in map(str, range(50)):
+    f = os.open(n, os.O_WRONLY | os.O_CREAT, 0o600); os.write(f, b'x'); os.close(f); os.utime(n, (7, 7))
+    f = os.open(n, os.O_RDONLY); os.fchmod(f, 0o644); os.close(f)";
+    let (_, sent) = cost(two, &Quiet::mount(two), &format!("python3 -c \"{program}\""));
+    assert!(sent["Open"] < 75, "{sent:?}");
+    assert_eq!(two.at_home().shell("stat -c '%a %Y' * | uniq"), "644 7");
+}
+
+/// Its home does not know of the opening when the mode is set.
+fn and_stays_open_whatever_becomes_of_it(two: &Two<'_>) {
+    let quiet = Quiet::mount(two);
+    let changes = ["rm", "chmod 0", "mv $f.new"];
+    let ways = changes.into_iter().flat_map(|change| [(change, "."), (change, "$other")]);
+    for (f, (change, through)) in ways.enumerate() {
+        two.at_home().shell(&format!(
+            "chmod 777 .; echo old >{f}; echo new >{f}.new; chmod 600 {f}; chown 1000 {f} {f}.new"
+        ));
+        let line = format!(
+            "f={f} other={} setpriv --reuid 1000 --regid 100 --clear-groups \
+             sh -ec 'cat $f; exec 3<$f; chmod 644 $f; {change} {through}/$f; cat <&3'",
+            two.through("/mfs").display()
+        );
+        assert_eq!(quiet.run(&line), "old\nold", "{change} through {through}");
+    }
 }
 
 /// As assemblers and linkers do through stdio.

@@ -271,7 +271,8 @@ impl MountedFs {
         if ino == InodeNo::ROOT && &name.as_bytes()[..] == SELECT_XATTR {
             return self.select(request.asker, &value);
         }
-        if let Some(mode) = acl::as_mode(&name, &value)
+        let minimal = acl::as_mode(&name, &value);
+        if let Some(mode) = minimal
             && self.home_of(ino).is_some_and(|key| {
                 self.cache.node(key.0).is_valid(since_boot())
                     && self.cache.behind.has_mode_alone(key)
@@ -299,6 +300,9 @@ impl MountedFs {
         self.cache.behind.changes((place.node, place.home));
         own.end(since_boot(), &answer);
         answer.result?;
+        if minimal.is_some() {
+            self.has_set_minimal_list(request.asker, ino);
+        }
         self.touch_root(request, &place);
         Ok(())
     }

@@ -49,6 +49,7 @@ pub mod local;
 mod lock;
 mod lock_waiters;
 mod lockers;
+mod minimal_lists;
 mod missed;
 mod moved;
 mod namespace;
@@ -122,6 +123,7 @@ use self::handle_map::HandleMap;
 use self::inode_map::{InodeMap, Subject};
 use self::later::UnmadeFiles;
 use self::lock_waiters::LockWaiters;
+use self::minimal_lists::MinimalLists;
 use self::missed::Misses;
 use self::moved::Moves;
 use self::nodes::Nodes;
@@ -147,6 +149,7 @@ pub struct MountedFs {
     conflicts: Conflicts,
     backlog: Arc<Backlog>,
     selections: Selections,
+    minimal_lists: MinimalLists,
     misses: Misses,
     /// The kernel can be told that a name is not missing any more.
     expires_absences: AtomicBool,
@@ -248,6 +251,7 @@ impl MountedFs {
             handles,
             conflicts: Conflicts::default(),
             selections: Selections::default(),
+            minimal_lists: MinimalLists::default(),
             misses: Misses::default(),
             expires_absences: AtomicBool::new(false),
             parallel_dio: AtomicBool::new(false),
