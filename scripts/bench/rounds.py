@@ -91,6 +91,21 @@ def copies(directory, inputs):
     run(["rm", "-rf", top])
 
 
+def trees(directory, inputs):
+    """Programs that give each file and directory of a copy its times and mode."""
+    archive = f"{inputs}/tree-small.tar"
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as source:
+        run(f"tar xf {archive} -C {source}")
+        yield "cp -a of a small source tree", timed(f"cp -a {source} {directory}/cp")
+        if shutil.which("rsync"):
+            yield "rsync -a of it", timed(f"rsync -a {source}/ {directory}/rsync")
+        yield "shutil.copytree of it", growth.each(lambda to: shutil.copytree(source, to), [f"{directory}/shutil"])
+        if shutil.which("unzip"):
+            yield "unzip of it", timed(["unzip", "-q", shutil.make_archive(f"{source}/all", "zip", source, "src"), "-d", f"{directory}/unzip"])
+    yield "Python's tarfile unpacks it", timed([sys.executable, "-m", "tarfile", "-e", archive, f"{directory}/tarfile"])
+    run(f"cd {directory} && rm -rf cp rsync shutil unzip tarfile")
+
+
 def paced(directory, _inputs):
     """Files with pauses between them, which are not counted."""
     top, taken = f"{directory}/top", 0
@@ -722,7 +737,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
-    "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "paced": paced, "starts": starts, "written": written,
+    "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves}
 
 if __name__ == "__main__":

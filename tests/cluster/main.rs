@@ -45,6 +45,7 @@ mod recalls;
 mod remembered;
 mod requests;
 mod second_opens;
+mod set_later;
 mod shortcuts;
 mod slow_disk;
 mod slow_node;

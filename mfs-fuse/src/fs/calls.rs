@@ -43,6 +43,19 @@ const REMOVES_XATTR: [i64; 4] =
 const LOOKS: [i64; 5] =
     [libc::SYS_stat, libc::SYS_fstat, libc::SYS_lstat, libc::SYS_newfstatat, libc::SYS_statx];
 
+/// Those that set times, mode or owner by a name.
+const SETS: [i64; 9] = [
+    libc::SYS_utime,
+    libc::SYS_utimes,
+    libc::SYS_utimensat,
+    libc::SYS_chmod,
+    libc::SYS_fchmodat,
+    libc::SYS_fchmodat2,
+    libc::SYS_chown,
+    libc::SYS_lchown,
+    libc::SYS_fchownat,
+];
+
 /// Those that list a directory.
 const LISTS: [i64; 2] = [libc::SYS_getdents, libc::SYS_getdents64];
 
@@ -76,6 +89,11 @@ impl Asker {
     /// Whether the thread is in link(2). `false` also where it cannot be read.
     pub fn is_in_link(self) -> bool {
         matches!(self.own_call(), Some(libc::SYS_link | libc::SYS_linkat))
+    }
+
+    /// Whether the thread is in utimensat(2), chmod(2), chown(2) or their like. `false` also where it cannot be read.
+    pub fn only_sets(self) -> bool {
+        self.own_call().is_some_and(|call| SETS.contains(&call))
     }
 
     /// Whether the thread is in lseek(2). `false` also where it cannot be read.

@@ -37,6 +37,9 @@ impl MountedFs {
         if self.bound.is_gone(parent, name) {
             return None;
         }
+        if let Some(unmade) = self.entry_unmade(asker, parent, name) {
+            return Some(Ok((unmade, Believed::NOTHING)));
+        }
         let is_true = |known: &Result<(Attr, Believed), Errno>| {
             known.as_ref().map_or(true, |(attr, _)| !self.is_read_past(attr))
         };

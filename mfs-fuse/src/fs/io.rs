@@ -332,6 +332,7 @@ impl MountedFs {
         if !leaving.end() {
             return;
         }
+        self.linger(open).await;
         let left = open.left_at_home().await;
         if left.is_empty() {
             return;

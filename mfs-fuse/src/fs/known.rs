@@ -95,7 +95,8 @@ impl MountedFs {
         };
         let parent_there = Reached { home, file: &file };
         // Attributes that are not remembered are not lent. Asked for them, the home would take back what is kept back there.
-        let before = |directory| self.attr_before((node, directory));
+        let before =
+            |ino| self.attr_before((node, ino)).or_else(|| self.attr_lingering(asker, (node, ino)));
         let look =
             |cache: &NodeCache, now| cache.entry_or(now, asker.uid, (parent_there, name), before);
         let cache = self.cache.node(node);
@@ -362,7 +363,11 @@ impl MountedFs {
                     && self.cache.node(open.node).is_deferring(since_boot())
                     && !self.conflicts.is_owing(fh, key)
             };
-            return (is_own || is_deferred()) && !self.backlog.has(key);
+            let is_done = (is_own || is_deferred()) && !self.backlog.has(key);
+            if is_done && !is_own {
+                self.closes_kept(open);
+            }
+            return is_done;
         }
         if let Backing::Local(local) = &open.backing {
             self.cache.node(open.node).note_read(open.home);

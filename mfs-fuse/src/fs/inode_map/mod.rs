@@ -100,6 +100,8 @@ struct Known {
     is_old: bool,
     /// The number is not the file's own: the kernel has it since before the file was, or takes nothing in under it.
     is_made_up: bool,
+    /// Of such a number: how many of its lookups only served to set attributes.
+    lookups_to_set: u8,
     _counted: Held,
 }
 
@@ -373,6 +375,7 @@ impl Known {
             place: None,
             is_old: false,
             is_made_up: false,
+            lookups_to_set: 0,
             _counted: MOUNT_INODES.hold(),
         }
     }

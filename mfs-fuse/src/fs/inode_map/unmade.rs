@@ -24,6 +24,16 @@ impl InodeMap {
         Some(number)
     }
 
+    /// Counts a lookup of it that only serves to set attributes, and so leaves nobody with the file. `None` if the kernel has
+    /// forgotten the number, or there were too many.
+    pub fn admit_to_set(&self, number: InodeNo) -> Option<()> {
+        let mut inner = self.inner.lock();
+        let known = inner.by_number.get_mut(&number)?;
+        known.lookups_to_set = known.lookups_to_set.checked_add(1)?;
+        known.lookups += 1;
+        Some(())
+    }
+
     /// Its home has made it.
     pub fn made(&self, number: InodeNo, subject: &Subject) {
         let Subject::File { home, .. } = subject else { return };
@@ -34,10 +44,12 @@ impl InodeMap {
         }
     }
 
-    /// A file is closed, and the kernel keeps no pages of it. If its number is made up and was never looked up, it will not be.
+    /// A file is closed, and the kernel keeps no pages of it. If its number is made up and was never looked up but to be set, it will not be.
     pub fn retire(&self, number: InodeNo) {
         let inner = &mut *self.inner.lock();
-        let is_unused = |known: &&Known| known.is_made_up && known.lookups == 1;
+        let is_unused = |known: &&Known| {
+            known.is_made_up && known.lookups == 1 + u64::from(known.lookups_to_set)
+        };
         if let Some(known) = inner.by_number.get(&number).filter(is_unused)
             && inner.by_subject.get(&known.subject) == Some(&number)
         {
@@ -70,6 +82,16 @@ mod tests {
         assert_eq!(map.forget(first, 1), None, "the kernel has the file still");
         assert_eq!(map.forget(home, 1), Some(subject));
         assert_eq!(map.count(), 0);
+    }
+
+    #[test]
+    fn so_does_one_that_was_only_set_by_its_name() {
+        let (map, subject, first, home) = made();
+        map.admit_to_set(first).unwrap();
+        map.retire(first);
+        assert_eq!(map.admit(&subject, home), home);
+        map.forget(first, 2);
+        assert_eq!((map.admit_to_set(first), map.count()), (None, 1));
     }
 
     #[test]

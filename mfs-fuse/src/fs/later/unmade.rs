@@ -107,7 +107,11 @@ impl UnmadeFiles {
     }
 
     fn of_file(&self, ino: InodeNo) -> Option<Arc<Unmade>> {
-        self.is_any().then(|| self.by_open.lock().values().find(|file| file.ino == ino).cloned())?
+        self.find(|file| file.ino == ino)
+    }
+
+    fn find(&self, is_it: impl Fn(&Unmade) -> bool) -> Option<Arc<Unmade>> {
+        self.is_any().then(|| self.by_open.lock().values().find(|file| is_it(file)).cloned())?
     }
 
     fn is_any(&self) -> bool {
@@ -138,6 +142,15 @@ impl Unmade {
             Stage::Refused(errno) => Err(errno),
             Stage::Gathering | Stage::Sent => Err(Errno::Io), // who was to make it has met a fault
         }
+    }
+}
+
+// === impl State ===
+
+impl State {
+    /// What the file will be like.
+    fn foreseen(&self) -> Attr {
+        foreseen(&self.attr, &self.set, self.data.len() as u64)
     }
 }
 
@@ -230,7 +243,7 @@ impl MountedFs {
             return None;
         }
         state.set = state.set.followed_by(set);
-        Some(foreseen(&state.attr, &state.set, state.data.len() as u64))
+        Some(state.foreseen())
     }
 
     /// What such a file is like, for the kernel alone: it looks whether who has just made it may open it (fs/namei.c, `may_open`).
@@ -242,8 +255,25 @@ impl MountedFs {
         let unmade = self.unmade.of_file(ino).filter(|file| file.maker == asker)?;
         let is_opening = asker.is_in_open();
         let state = unmade.state.lock();
-        let attr = || foreseen(&state.attr, &state.set, state.data.len() as u64);
-        (is_opening && state.stage == Stage::Gathering).then(|| (attr(), Duration::ZERO))
+        (is_opening && state.stage == Stage::Gathering).then(|| (state.foreseen(), Duration::ZERO))
+    }
+
+    /// [`Self::lookup`] of such a file by who has made it and gives it its times or mode by its name, as unzip(1) does.
+    pub(in crate::fs) fn entry_unmade(
+        &self,
+        asker: Asker,
+        parent: InodeNo,
+        name: &FileName,
+    ) -> Option<Attr> {
+        let directory = self.unmade.is_any().then(|| self.home_of(parent))??;
+        let unmade = self.unmade.find(|Unmade { maker, change, .. }| {
+            (*maker, change.directory) == (asker, directory)
+                && matches!(&change.part, Part::Name(own) if own == name)
+        })?;
+        asker.only_sets().then_some(())?;
+        let state = unmade.state.lock();
+        (state.stage == Stage::Gathering).then(|| self.inodes.admit_to_set(unmade.ino))??;
+        Some(state.foreseen())
     }
 
     /// Whether a file is one that is not made yet; nothing has given it extended attributes.

@@ -4,7 +4,7 @@
 //! the home later, with all that was written after it (`parts`): before a descriptor is closed or synced, before
 //! this mount looks at the file, before the lease is returned, when there is much, or after a moment.
 //!
-//! What is set of such a file goes with that (`set`). Who reads it again or seeks its end is answered from here (`reading`, `seeking`), and who
+//! What is set of such a file goes with that (`set`, `lingering`). Who reads it again or seeks its end is answered from here (`reading`, `seeking`), and who
 //! locks it excludes nobody (`locks`).
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`conflicts`).
@@ -15,6 +15,7 @@
 mod closing;
 mod given_up;
 mod keeping;
+mod lingering;
 mod locks;
 mod parts;
 mod reading;
@@ -43,6 +44,7 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 pub use self::closing::Used;
 use self::closing::WritesOn;
 use self::given_up::GivenUp;
+use self::lingering::AfterClosing;
 use self::locks::Locks;
 use self::parts::Parts;
 use self::reserve::Reserve;
@@ -50,6 +52,7 @@ use self::seen::Seen;
 pub(super) use self::set::{foreseen, may_wait, shuts_out};
 pub(super) use self::window::Window;
 use super::MountedFs;
+use super::by_thread::ByThread;
 use super::cache::{Changing, NodeCache};
 use super::handle_map::Handle;
 use super::pages::Key;
@@ -78,6 +81,7 @@ pub struct WriteBehind {
     given_up: GivenUp,
     /// Who keeps the lease when he looks at what he has written.
     pub(super) writes_on: WritesOn,
+    after_closing: ByThread<AfterClosing>,
     /// Who writes them.
     fs: OnceLock<Weak<MountedFs>>,
 }

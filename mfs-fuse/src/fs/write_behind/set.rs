@@ -33,6 +33,7 @@ impl MountedFs {
             return Some(attr);
         }
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
+        self.note_setting(asker, (node, home));
         let cache = self.cache.node(node);
         if !cache.has(features::SETS) || !cache.is_valid(since_boot()) {
             return None;
