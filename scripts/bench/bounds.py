@@ -1,6 +1,7 @@
 """What the machine itself takes for what every network file system must do: a round trip, a crossing to a FUSE process, a stream of bytes."""
 import itertools
 import json
+import os
 import socket
 import ssl
 import statistics
@@ -26,11 +27,14 @@ class Prices:
             "-keyout", "-"], check=True, capture_output=True).stdout)
 
     def take_latencies(self):
+        """To wake another processor may take several times as long as all the rest, and the scheduler decides that anew for each run. So a crossing is
+        measured at its cheapest, on one processor; and the two ends of a round trip have one each, as two machines do."""
         median = lambda *words: json.loads(self.lab.on("n2", *words))["median"]
-        self.samples["crossing"].append(median("sh", "-c", f"{self.program} crossing $(mktemp -d -p /run) {ROUNDS}"))
+        here, there = (["taskset", "-c", str(pick(os.sched_getaffinity(0)))] for pick in [min, max])
+        self.samples["crossing"].append(median(*here, "sh", "-c", f"{self.program} crossing $(mktemp -d -p /run) {ROUNDS}"))
         place = [self.address, next(self.ports)]
-        with _server(self.lab, self.program, "answer", *place):
-            self.samples["round trip"].append(median(self.program, "ask", *place, str(ROUNDS)))
+        with _server(self.lab, *there, self.program, "answer", *place):
+            self.samples["round trip"].append(median(*here, self.program, "ask", *place, str(ROUNDS)))
 
     def take_streams(self):
         for kind in ["tls", "tcp"]:
@@ -51,7 +55,7 @@ def sentence(samples):
     """What was found, for a document."""
     said = {kind: f"{statistics.median(taken):,.0f} ({min(taken):,.0f} to {max(taken):,.0f})" for kind, taken in samples.items()}
     return (f"Between the same two nodes, in turns with the workloads, median (least to most): a round trip of one byte over TCP takes {said['round trip']} µs, a request of the kernel to a FUSE process "
-        f"that answers at once {said['crossing']} µs; one stream carries {said['tcp']} MB/s over TCP and {said['tls']} MB/s with TLS.")
+        f"that answers at once, on the same processor, {said['crossing']} µs; one stream carries {said['tcp']} MB/s over TCP and {said['tls']} MB/s with TLS.")
 
 
 class _server:
