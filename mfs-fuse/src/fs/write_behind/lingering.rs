@@ -12,7 +12,7 @@ use super::{Key, MountedFs, WriteBehind, foreseen};
 use crate::fs::handle_map::OpenFile;
 use crate::fs::process::Asker;
 
-/// How long: three system calls of an interpreter take a fifth of it.
+/// How long: several times what an interpreter takes for three system calls.
 const LINGER: Duration = Duration::from_millis(5);
 
 /// After so many files in a row that had gone home when they were set, he is waited for no longer: rsync(1) looks at each first.
@@ -26,8 +26,10 @@ const TRIED: u8 = 64;
 pub(super) struct AfterClosing {
     /// The last that he has written.
     closed: Option<Key>,
-    /// Whether he has set something of the one before it, and of that one.
-    has_set: (bool, bool),
+    /// He has set something of it.
+    has_set: bool,
+    /// He has of the one before it.
+    had_set: bool,
     /// How many in a row had gone home by then.
     in_vain: u8,
 }
@@ -37,23 +39,23 @@ pub(super) struct AfterClosing {
 impl AfterClosing {
     fn closes(&mut self, key: Key) {
         if self.closed.replace(key) != Some(key) {
-            self.has_set = (self.has_set.1, false);
+            self.had_set = std::mem::take(&mut self.has_set);
         }
     }
 
     /// Only the first that he sets of it counts.
     fn is_unset(&self, key: Key) -> bool {
-        self.closed == Some(key) && !self.has_set.1
+        self.closed == Some(key) && !self.has_set
     }
 
     const fn sets(&mut self, is_kept: bool) {
-        self.has_set.1 = true;
+        self.has_set = true;
         self.in_vain = if is_kept { 0 } else { self.in_vain.wrapping_add(1) };
     }
 
     /// The release may be read after his next request.
     const fn is_waited_for(&self) -> bool {
-        (self.has_set.0 || self.has_set.1) && self.in_vain % TRIED < IN_VAIN
+        (self.had_set || self.has_set) && self.in_vain % TRIED < IN_VAIN
     }
 }
 
