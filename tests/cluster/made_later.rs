@@ -355,33 +355,31 @@ fn a_closed_file_replaces_another_only_when_its_home_has_its_bytes() {
     assert_eq!(n2.run("cat /data/f"), "new");
 }
 
-/// Each would be waited for all the same, and take eight requests of the kernel in place of six.
-#[test]
-fn the_files_of_who_looks_at_each_at_once_are_not_made_later() {
+/// Has `driver` call `make` 300 times, which looks at its new file at once. Made later, each would be waited for all the same, and
+/// take eight requests of the kernel in place of six.
+fn are_made_at_once(driver: &str) {
     let cluster = cluster(2);
-    let program = "pause()
-for n in range(300):
+    let make = "def make(n):
     f = os.open(str(n), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
     os.fstat(f); os.write(f, text(n)); os.close(f)";
-    run(&cluster, "d", program, || {});
+    run(&cluster, "d", &format!("{make}\n{driver}"), || {});
     let figures = cluster.node(1).mount_figures();
     let requests = figures["mfs_mount_requests_total"].as_u64().expect("a count");
     assert!(requests < 7 * 300, "{figures}");
 }
 
 #[test]
+fn the_files_of_who_looks_at_each_at_once_are_not_made_later() {
+    are_made_at_once("pause()\nfor n in range(300): make(n)");
+}
+
+#[test]
 fn nor_are_those_of_two_who_do_so_in_turns() {
-    let cluster = cluster(2);
-    let program = "from concurrent.futures import ThreadPoolExecutor
-def make(n):
-    f = os.open(str(n), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-    os.fstat(f); os.write(f, text(n)); os.close(f)
+    are_made_at_once(
+        "from concurrent.futures import ThreadPoolExecutor
 pause(); threads = [ThreadPoolExecutor(1), ThreadPoolExecutor(1)]
-for n in range(300): threads[n % 2].submit(make, n).result()";
-    run(&cluster, "d", program, || {});
-    let figures = cluster.node(1).mount_figures();
-    let requests = figures["mfs_mount_requests_total"].as_u64().expect("a count");
-    assert!(requests < 7 * 300, "{figures}");
+for n in range(300): threads[n % 2].submit(make, n).result()",
+    );
 }
 
 /// As pip does with each that it compiles.
