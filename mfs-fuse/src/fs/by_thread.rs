@@ -1,6 +1,6 @@
-//! `ByThread`: what the threads that are busy at a time have done last, from which it is guessed what each does next.
+//! `ByThread`: something of each of the threads that are busy at a time, such as what it has done last.
 //!
-//! A new thread may inherit that with the number of one that has ended, so nothing but speed may rest on it.
+//! A new thread may inherit that with the number of one that has ended, so nothing but speed may rest on it unchecked (`threads`).
 //!
 //! Lock order: `ByThread::known` is a leaf.
 
@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 
 use mfs::sync::Mutex;
 
-/// Of how many threads.
-const MOST: usize = 128;
+/// Of how many threads, as a rule.
+const BUSY: usize = 128;
 
-/// Threads by their numbers, those that were noted last at the end.
+/// Up to `MOST` threads by their numbers, those that were renewed last at the end.
 #[derive(Debug)]
-pub(super) struct ByThread<T> {
+pub(super) struct ByThread<T, const MOST: usize = BUSY> {
     known: Mutex<VecDeque<(u32, T)>>,
 }
 
@@ -21,34 +21,43 @@ pub(super) struct ByThread<T> {
 
 impl<T> Default for ByThread<T> {
     fn default() -> Self {
-        Self { known: Mutex::default() }
+        Self::new()
     }
 }
 
-impl<T> ByThread<T> {
+impl<T, const MOST: usize> ByThread<T, MOST> {
+    /// None is known yet.
+    pub(super) const fn new() -> Self {
+        Self { known: Mutex::new(VecDeque::new()) }
+    }
+
     /// Uses what is known of a thread, if anything is. `work` takes no lock.
     pub(super) fn with<R>(&self, thread: u32, work: impl FnOnce(&mut T) -> R) -> Option<R> {
         let mut known = self.known.lock();
         known.iter_mut().rfind(|(other, _)| *other == thread).map(|(_, noted)| work(noted))
     }
+
+    /// Lets `work`, which takes no lock, change whether and what is known of a thread. For a new one the thread may be forgotten that
+    /// was renewed longest ago.
+    pub(super) fn renew<R>(&self, thread: u32, work: impl FnOnce(&mut Option<T>) -> R) -> R {
+        let mut known = self.known.lock();
+        let place = known.iter().rposition(|(other, _)| *other == thread);
+        let mut noted = place.and_then(|place| known.remove(place)).map(|(_, noted)| noted);
+        let result = work(&mut noted);
+        let leaving = (noted.is_some() && known.len() == MOST).then(|| known.pop_front());
+        known.extend(noted.map(|noted| (thread, noted)));
+        drop(known);
+        drop(leaving); // without the lock
+        result
+    }
 }
 
 impl<T: Default> ByThread<T> {
-    /// Takes note of something, for which the thread that was noted longest ago may be forgotten. Not of the number 0, which the
-    /// kernel gives to all that the mount cannot see. `work` takes no lock.
+    /// Takes note of something, as [`Self::renew`] does. Not of the number 0, which the kernel gives to all that the mount cannot see.
     pub(super) fn note(&self, thread: u32, work: impl FnOnce(&mut T)) {
-        if thread == 0 {
-            return;
+        if thread != 0 {
+            self.renew(thread, |noted| work(noted.get_or_insert_default()));
         }
-        let mut known = self.known.lock();
-        let place = known.iter().rposition(|(other, _)| *other == thread);
-        let before = place.and_then(|place| known.remove(place));
-        let mut noted = before.map(|(_, noted)| noted).unwrap_or_default();
-        work(&mut noted);
-        if known.len() == MOST {
-            known.pop_front();
-        }
-        known.push_back((thread, noted));
     }
 }
 
@@ -66,6 +75,6 @@ mod tests {
         counts.note(0, |count| *count += 1);
         let of = |thread| counts.with(thread, |count| *count);
         assert_eq!([0, 1, 2, 999].map(of), [None, Some(998), None, Some(1)]);
-        assert_eq!(counts.known.lock().len(), MOST);
+        assert_eq!((0..1_000).filter_map(of).count(), BUSY);
     }
 }

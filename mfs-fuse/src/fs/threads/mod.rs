@@ -2,17 +2,15 @@
 //!
 //! To render `/proc/TID/status` takes the kernel as long as to rename a file. A pidfd says in a tenth of that whether a number still
 //! means the same thread, and which user that is now. Before Linux 6.13 it does not, and no thread is known.
-//!
-//! Lock order: `Threads::known` is a leaf.
 
 mod sys;
 
-use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, LazyLock};
 
-use mfs::sync::Mutex;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
+
+use super::by_thread::ByThread;
 
 /// Of how many threads: those that are busy at a time. Each takes a descriptor.
 const MOST: usize = 64;
@@ -27,10 +25,10 @@ static OWN: LazyLock<Option<OwnedFd>> = LazyLock::new(|| open(rustix::process::g
 static IS_TOLD: LazyLock<bool> =
     LazyLock::new(|| OWN.as_ref().is_some_and(|own| sys::pidfd_info(own.as_fd()).is_ok()));
 
-/// Threads by their numbers, those used last at the end.
+/// Threads by their numbers.
 #[derive(Debug)]
 pub(super) struct Threads<T> {
-    known: Mutex<VecDeque<(u32, Arc<Known<T>>)>>,
+    known: ByThread<Arc<Known<T>>, MOST>,
 }
 
 #[derive(Debug)]
@@ -69,38 +67,23 @@ pub(super) fn serial_of(pid: u32) -> Option<u64> {
 impl<T> Threads<T> {
     /// None is known yet.
     pub(super) const fn new() -> Self {
-        Self { known: Mutex::new(VecDeque::new()) }
+        Self { known: ByThread::new() }
     }
 
     /// The thread that has this number now; `find_out` is asked about one that is new. `None` if there is none, the kernel does not tell,
     /// or no descriptor is free.
     pub(super) fn find(&self, tid: u32, find_out: impl FnOnce() -> Option<T>) -> Option<Thread<T>> {
-        if let Some(thread) = self.take_up(tid).and_then(|known| known.look()) {
+        if let Some(thread) =
+            self.known.renew(tid, |known| known.clone()).and_then(|known| known.look())
+        {
             return Some(thread);
         }
         let pid = Pid::from_raw(tid.try_into().ok()?).filter(|_| *IS_TOLD)?;
         // In this order: if it still lives after `find_out`, that has looked at no other of its number.
         let known = Known { pidfd: open(pid)?, lasting: Arc::new(find_out()?) };
         let thread = known.look()?;
-        self.keep(tid, Arc::new(known));
+        self.known.renew(tid, |ended| ended.replace(Arc::new(known)));
         Some(thread)
-    }
-
-    fn take_up(&self, tid: u32) -> Option<Arc<Known<T>>> {
-        let mut known = self.known.lock();
-        let at = known.iter().rposition(|(other, _)| *other == tid)?;
-        let (_, found) = known.remove(at)?;
-        known.push_back((tid, Arc::clone(&found)));
-        Some(found)
-    }
-
-    fn keep(&self, tid: u32, new: Arc<Known<T>>) {
-        let mut known = self.known.lock();
-        let ended = known.iter().rposition(|(other, _)| *other == tid);
-        let leaving = ended.or((known.len() == MOST).then_some(0)).and_then(|at| known.remove(at));
-        known.push_back((tid, new));
-        drop(known);
-        drop(leaving); // closed without the lock
     }
 }
 
@@ -153,21 +136,25 @@ mod tests {
     fn who_gets_the_number_of_another_is_looked_at_anew() {
         let (threads, [ended, next]) = (Threads::new(), [child(), child()]);
         threads.find(ended.id(), || Some("ended"));
+        let old = threads.known.renew(ended.id(), Option::take);
         end(ended);
-        threads.known.lock().iter_mut().for_each(|(tid, _)| *tid = next.id());
-        let found = threads.find(next.id(), || Some("next"));
-        assert_eq!(found.map(|it| (*it.lasting, threads.known.lock().len())), if_told(("next", 1)));
+        threads.known.renew(next.id(), |known| *known = old);
+        let find = |said| threads.find(next.id(), || Some(said)).map(|it| *it.lasting);
+        assert_eq!(["next", "again"].map(find), [if_told("next"); 2]);
         end(next);
     }
 
     #[test]
     fn only_the_latest_are_kept() {
         let threads = Threads::new();
-        for _ in 0..=MOST {
+        let tids = [(); MOST + 1].map(|()| {
             let child = child();
-            threads.find(child.id(), || Some(()));
+            let tid = child.id();
+            threads.find(tid, || Some(()));
             end(child);
-        }
-        assert_eq!(threads.known.lock().len(), if_told(MOST).unwrap_or(0));
+            tid
+        });
+        let kept = tids.map(|tid| threads.known.with(tid, |_| ()));
+        assert_eq!((kept[0], &kept[1..]), (None, &[if_told(()); MOST][..]));
     }
 }
