@@ -272,17 +272,10 @@ impl MountedFs {
             return self.select(request.asker, &value);
         }
         let minimal = acl::as_mode(&name, &value);
-        if let Some(mode) = minimal
-            && self.home_of(ino).is_some_and(|key| {
-                self.cache.node(key.0).is_valid(since_boot())
-                    && self.cache.behind.has_mode_alone(key)
-            })
+        if let Some(permissions) = minimal
+            && let Some(done) = self.chmod_kept(request, ino, permissions).await
         {
-            let set = SetAttr { mode: Some(mode), ..SetAttr::default() };
-            return match self.set_later(request.asker, ino, &set) {
-                Some(_) => Ok(()),
-                None => self.setattr(request, ino, None, set).await.map(drop),
-            };
+            return done;
         }
         self.find_again(request, ino).await?;
         let origin = request.origin();

@@ -1,6 +1,7 @@
-//! `cp -a` and `mv` give a directory its mode by an access control list that says no more (`acl::as_mode`), and then remove a default
-//! list that it does not have (gnulib, `set_permissions`). The first may be done later where chmod(2) may; the second takes no message.
+//! `cp -a` and `mv` give a mode by an access control list that says no more (`acl::as_mode`), and then remove a default list that a
+//! directory does not have (gnulib, `set_permissions`). The first may be done later where chmod(2) may; the second takes no message.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
@@ -8,7 +9,7 @@ use mfs::types::{Errno, FileKind, InodeNo, SetAttr, XattrName, Xattrs};
 
 use super::by_thread::ByThread;
 use super::process::Asker;
-use super::{MountedFs, acl};
+use super::{MountedFs, Request, acl};
 
 /// For how long a home that has let a thread set a list is taken to let it remove one.
 const JUST: Duration = Duration::from_millis(100);
@@ -28,6 +29,23 @@ impl MountedFs {
         let attr = held.or_else(|| self.attr_before(key))?;
         let mode = Some(attr.mode & !0o777 | permissions);
         (attr.kind == FileKind::Directory).then(|| SetAttr { mode, ..SetAttr::default() })
+    }
+
+    /// Does the same to a file that is being written, since a mode goes home with its bytes. `None`: it is to be set as a list.
+    pub(super) async fn chmod_kept(
+        self: &Arc<Self>,
+        request: &Request,
+        ino: InodeNo,
+        permissions: u16,
+    ) -> Option<Result<(), Errno>> {
+        self.home_of(ino).filter(|key| {
+            self.cache.node(key.0).is_valid(since_boot()) && self.cache.behind.has_mode_alone(*key)
+        })?;
+        let set = SetAttr { mode: Some(permissions), ..SetAttr::default() };
+        Some(match self.set_later(request.asker, ino, &set) {
+            Some(_) => Ok(()),
+            None => self.setattr(request, ino, None, set).await.map(drop),
+        })
     }
 
     /// A thread was let set such a list.

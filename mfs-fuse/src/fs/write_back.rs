@@ -228,7 +228,7 @@ impl MountedFs {
         tracing::warn!(
             node = %open.node.short(),
             file = %open.home.get(),
-            "the times that were given to a file are not set: {errno}; who has it open is told"
+            "the times, mode or owner that a file was given are not set: {errno}; who has it open is told"
         );
         let opens = self.handles.writers_of(open.node, open.home);
         self.conflicts.owe((open.node, open.home), opens, errno);
