@@ -25,6 +25,8 @@ FILES_BEFORE = {"huge": 400_000, "listed": 80_000, "busy": 1000}
 MOUNTS_BEFORE = {"mounts": 1000}
 # Groups for which the home keeps times of access as most do (relatime), and before each round no file was read for long.
 UNREAD = {"unread", "afterwards"}
+# Programs that a group runs and a machine may lack; the packages of Debian have the same names.
+PROGRAMS = {"trees": ["rsync", "unzip"], "searches": ["g++"]}
 
 
 def each(command):
@@ -97,11 +99,9 @@ def trees(directory, inputs):
     with tempfile.TemporaryDirectory(dir="/dev/shm") as source:
         run(f"tar xf {archive} -C {source}")
         yield "cp -a of a small source tree", timed(f"cp -a {source} {directory}/cp")
-        if shutil.which("rsync"):
-            yield "rsync -a of it", timed(f"rsync -a {source}/ {directory}/rsync")
+        yield "rsync -a of it", timed(f"rsync -a {source}/ {directory}/rsync")
         yield "shutil.copytree of it", growth.each(lambda to: shutil.copytree(source, to), [f"{directory}/shutil"])
-        if shutil.which("unzip"):
-            yield "unzip of it", timed(["unzip", "-q", shutil.make_archive(f"{source}/all", "zip", source, "src"), "-d", f"{directory}/unzip"])
+        yield "unzip of it", timed(["unzip", "-q", shutil.make_archive(f"{source}/all", "zip", source, "src"), "-d", f"{directory}/unzip"])
     yield "Python's tarfile unpacks it", timed([sys.executable, "-m", "tarfile", "-e", archive, f"{directory}/tarfile"])
     run(f"cd {directory} && rm -rf cp rsync shutil unzip tarfile")
 
