@@ -231,6 +231,17 @@ def many(directory, inputs):
         yield f"{row} of them, client cold", timed(f"{command} {directory} >/dev/null")
 
 
+def samples(directory, inputs):
+    """Who reads some or all files of a directory at random."""
+    files = 4000
+    if not os.listdir(directory):
+        each(f"{inputs}/loops create {directory} {files} 4096 1 600")
+    for percent in [100, 50, 25, 12, 5]:
+        cool(directory)
+        chosen = random.sample([Path(entry) for entry in os.scandir(directory)], files * percent // 100)
+        yield f"read {percent}% of 4,000 files at random, client cold", growth.each(Path.read_bytes, chosen)
+
+
 def streams(directory, inputs):
     """Who opens each file as readdir(3) gives it."""
     files = 8000
@@ -738,7 +749,8 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves}
+    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
+    "samples": samples}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

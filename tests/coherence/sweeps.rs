@@ -12,6 +12,7 @@ cases! {
     REMOTE:
         who_reads_file_after_file_finds_the_next_ones_there,
         so_does_who_sorts_them,
+        so_does_who_shuffles_them_once_he_has_read_many,
         so_does_who_opens_each_as_it_is_listed,
         so_does_who_has_written_them,
         so_does_who_writes_beside_them,
@@ -77,6 +78,21 @@ fn so_does_who_sorts_them(two: &Two<'_>) {
         let [fetched, used] = Quiet::mount(two).raised_by(&line, PREFETCHES);
         assert!(used > 200, "by {key}: {used} of {fetched} were used");
     }
+}
+
+/// With the two files for each miss that others earn, about 170 of his 700 would be there.
+fn so_does_who_shuffles_them_once_he_has_read_many(two: &Two<'_>) {
+    at_home(two, "for n in $(seq 3000); do echo $n >$n; done && touch -a -d tomorrow *");
+    let read = |count: u32| {
+        let names = format!("random.Random(1).sample(os.listdir(), {count})");
+        let read = format!("all(name == open(name).read().strip() for name in {names})");
+        let line = format!("python3 -I -c 'import os, random; assert {read}'");
+        Quiet::mount(two).raised_by(&line, PREFETCHES)
+    };
+    let [fetched, _] = read(150);
+    assert!(fetched < 300, "{fetched} were fetched for who wants few");
+    let [fetched, used] = read(700);
+    assert!(used > 250, "{used} of {fetched} were used");
 }
 
 /// He stops before the listing is whole. The second half of his files lie in a later stretch of it than the first.

@@ -13,6 +13,7 @@ mod absences;
 mod answers;
 mod change;
 mod contents;
+mod coverage;
 mod deferred;
 mod directory;
 mod entries;

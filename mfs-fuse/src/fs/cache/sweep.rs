@@ -2,7 +2,7 @@
 //! du(1) do, and how many may be fetched ahead of him (`fs::prefetch`).
 //!
 //! Nothing is fetched that has not been earned: by what was missed, and more by what was fetched ahead and then used. So what is
-//! fetched in vain is a small multiple of what is used, whatever programs do.
+//! fetched in vain is a small multiple of what is used, whatever programs do: four times, and for who reads at random up to 16 (`coverage`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use mfs::telemetry::metrics::{MOUNT_PREFETCHES, MOUNT_PREFETCHES_USED};
 use mfs::types::op::DirEntry;
 use mfs::types::{Attr, FileId, FileKind, InodeNo};
 
+use super::coverage::{Coverage, FOR_EACH_MISS};
 use super::medium::Lead;
 use super::names::NamedAt;
 use super::node::{NodeCache, Reached};
@@ -71,6 +72,7 @@ pub(super) struct Sweep {
     /// By directory and kind, the first directory in it in which something was used.
     firsts: HashMap<(InodeNo, FileKind), InodeNo>,
     guess: Guess,
+    coverage: Coverage,
     streamed: Streamed,
 }
 
@@ -126,6 +128,18 @@ impl Sweep {
             self.files.retain(|other| *other == file);
             self.directories.retain(|other| *other == file);
             self.medium = Lead::default();
+        }
+    }
+
+    /// A regular file of so many bytes is used in a directory, whose rest may take `room`; between [`Self::note_order`] and [`Self::earn`].
+    fn note_coverage(&mut self, directory: InodeNo, file: InodeNo, bytes: u64, room: u64) {
+        let place = self.places.get(&(directory, FileKind::Regular));
+        let left = place.map_or(0, |(cursor, _)| cursor.left);
+        if self.missed.contains(&file)
+            && self.coverage.miss(directory, bytes, left, room)
+            && self.guess.is_shuffled()
+        {
+            self.credit += FOR_EACH_MISS - EARNED.0;
         }
     }
 
@@ -210,10 +224,13 @@ impl NodeCache {
     /// A file or directory is used. How many may be fetched ahead now.
     pub(in crate::fs) fn note_use(&self, now: Duration, file: InodeNo) -> usize {
         let inner = &mut *self.inner.lock();
-        if let Some((at, kind)) =
-            inner.names.of(clock::now(), file).next().zip(inner.memory.kind(file))
+        if let Some((at, Attr { kind, size, .. })) =
+            inner.names.of(clock::now(), file).next().zip(inner.memory.attr(file))
         {
             inner.sweep.note_order(at, file, kind);
+            if kind == FileKind::Regular {
+                inner.sweep.note_coverage(at.home, file, size, self.largest_whole());
+            }
         }
         inner.sweep.earn(now, file)
     }
