@@ -235,7 +235,7 @@ def samples(directory, inputs):
     """Who reads some or all files of a directory at random."""
     files = 4000
     if not os.listdir(directory):
-        each(f"{inputs}/loops create {directory} {files} 4096 1 600")
+        run(f"{inputs}/loops create {directory} {files} 4096 16 600", 600)
     for percent in [100, 50, 25, 12, 5]:
         cool(directory)
         chosen = random.sample([Path(entry) for entry in os.scandir(directory)], files * percent // 100)
