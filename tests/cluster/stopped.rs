@@ -72,10 +72,11 @@ pub(super) fn all_recalls_were_answered(cluster: &Cluster) {
     assert_eq!(cluster.node(2).daemon_figures()["mfs_server_recalls_unanswered_total"], 0);
 }
 
+/// Mounted `hard`: on a busy machine the home stands still for so long that it is taken for away, and the write would be told EHOSTDOWN.
 #[test]
 fn a_truncation_of_who_was_killed_takes_nothing_that_was_written_after_his_end() {
     for flags in TRUNCATING {
-        let cluster = Setup::nodes(2).up();
+        let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
         cluster.node(2).run("echo before >/data/f");
         let program = format!(
             "f = os.open('f', os.O_RDWR); os.stat('f'); pause()
