@@ -54,6 +54,8 @@ pub enum Point {
     GetAttr,
     /// A mount has taken a request for the target of a symbolic link.
     ReadLink,
+    /// A peer that stands still is about to be given up.
+    GiveUp,
     /// The home of a job that moves is about to tell the new node to let it go.
     LetGo,
 }
@@ -71,6 +73,8 @@ enum Fate {
     Lag,
     /// The connection that the point is about breaks.
     Cut,
+    /// What was about to be done is not, however often the point is reached.
+    Skip,
 }
 
 /// A FIFO that a test has made.
@@ -79,7 +83,7 @@ const GO_ON: &str = "/run/mfs/go-on";
 /// Longer than a message and a program's answer to it take.
 const LAG: Duration = Duration::from_millis(100);
 
-/// A point that is armed. It goes off once.
+/// A point that is armed. It goes off once, unless it is skipped.
 #[derive(Debug)]
 struct Armed {
     point: Point,
@@ -108,6 +112,13 @@ pub fn reach(point: Point, operation: impl FnOnce() -> &'static str) {
     let _is_cut = cuts(point, operation); // no point but those of a connection is armed to be cut
 }
 
+/// Whether what is done at this point is to be left undone.
+#[must_use]
+pub fn skips(point: Point) -> bool {
+    let is_meant = |armed: &Armed| armed.point == point && armed.fate == Fate::Skip;
+    cfg!(debug_assertions) && ARMED.get().is_some_and(|armed| armed.iter().any(is_meant))
+}
+
 /// As [`reach`], at a point of a connection. Whether to cut it here.
 #[must_use]
 pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
@@ -131,6 +142,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
                 std::thread::sleep(LAG);
                 continue;
             }
+            Fate::Skip => continue,
             Fate::Cut => {
                 is_cut = true;
                 continue;
@@ -145,7 +157,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -164,6 +176,7 @@ impl Point {
         Self::Preload,
         Self::GetAttr,
         Self::ReadLink,
+        Self::GiveUp,
         Self::LetGo,
     ];
 
@@ -194,6 +207,7 @@ impl fmt::Display for Point {
             Self::Preload => "preload",
             Self::GetAttr => "getattr",
             Self::ReadLink => "readlink",
+            Self::GiveUp => "give-up",
             Self::LetGo => "let-go",
         })
     }
@@ -229,6 +243,8 @@ impl FromStr for Armed {
             operation,
             left: AtomicU32::new(left),
             fate: match fate {
+                "skip" if point == Point::GiveUp => Fate::Skip,
+                _ if point == Point::GiveUp => return Err(wrong()),
                 "kill" => Fate::Kill,
                 "stop" => Fate::Stop,
                 "hold" => Fate::Hold,
@@ -267,9 +283,10 @@ mod tests {
             assert!(text.parse::<Armed>().is_err(), "{text}");
         }
         for point in Point::ALL {
-            assert!(format!("{point}=kill").parse::<Armed>().is_ok());
-            let cut = format!("{point}=cut").parse::<Armed>();
-            assert_eq!(cut.is_ok(), point.is_of_connection(), "{point}");
+            let is_taken = |fate| format!("{point}={fate}").parse::<Armed>().is_ok();
+            assert_eq!(is_taken("kill"), point != Point::GiveUp, "{point}");
+            assert_eq!(is_taken("skip"), point == Point::GiveUp, "{point}");
+            assert_eq!(is_taken("cut"), point.is_of_connection(), "{point}");
         }
     }
 }

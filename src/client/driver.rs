@@ -19,7 +19,7 @@ use super::said::say;
 use super::session::{Action, Ask, Event, Lane, Note, Session, Submission};
 use crate::clock;
 use crate::failpoint::{self, Point};
-use crate::membership::{Member, View};
+use crate::membership::{Member, MemberState, View};
 use crate::net::{Connector, Fate, Pulse};
 use crate::telemetry::metrics;
 use crate::types::op::{Operation, Outcome};
@@ -320,6 +320,10 @@ impl Driver {
     fn look_at_view(&mut self) {
         let now = now();
         let member = self.view.borrow_and_update().by_id(self.node).cloned();
+        let is_dead = member.as_ref().is_some_and(|member| member.state == MemberState::Dead);
+        if is_dead && failpoint::skips(Point::GiveUp) {
+            return;
+        }
         self.reach.hear(now, member.as_ref(), self.quiet.is_silent());
         self.judge(now);
     }

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Fate;
+use crate::failpoint::{self, Point};
 
 /// After so long without a frame a ping is sent. After as long again without a sign of life the peer is given up.
 pub const INTERVAL: Duration = Duration::from_secs(2);
@@ -28,6 +29,9 @@ pub fn watch(
 ) -> JoinSet<()> {
     JoinSet::from_iter([async move {
         standstill(|| fate.heard().max(queue_moved())).await;
+        if failpoint::skips(Point::GiveUp) {
+            return;
+        }
         tracing::debug!("a connection is cut: its peer answers no ping");
         fate.cut();
     }])

@@ -34,7 +34,7 @@ fn line_of(lock: &Value) -> String {
 
 #[test]
 fn a_recall_that_is_not_answered_is_named() {
-    let cluster = Setup::nodes(3).up();
+    let cluster = Setup::nodes(3).patient().up();
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     n3.run("touch /data/f");
     assert!(n3.run("mfs why /data/f").contains("Nobody holds anything"));

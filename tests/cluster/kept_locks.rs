@@ -39,7 +39,7 @@ pause()";
 /// They are more than the home has threads for one node.
 #[test]
 fn many_who_only_write_lock_their_files_at_once() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     let program = "files = [os.open(str(n), os.O_CREAT | os.O_WRONLY) for n in range(40)]
 for f in files: os.write(f, b'x')
 pause(); together(lambda f: (os.write(f, b'x'), lockf(f, LOCK_EX)), files)";
@@ -50,7 +50,7 @@ pause(); together(lambda f: (os.write(f, b'x'), lockf(f, LOCK_EX)), files)";
 /// They are more than a session has under way.
 #[test]
 fn a_lock_is_told_before_the_opens_that_wait_for_it() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     cluster.node(2).run("echo >/data/f");
     let program = "f = os.open('f', os.O_RDWR); lockf(f, LOCK_EX); os.stat('f')
 pause(); together(lambda _: os.open('f', os.O_WRONLY | os.O_APPEND), range(200))";
@@ -60,7 +60,7 @@ pause(); together(lambda _: os.open('f', os.O_WRONLY | os.O_APPEND), range(200))
 
 #[test]
 fn an_open_is_told_before_those_that_wait_for_it() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     cluster.node(2).run("echo >/data/f");
     let program = "open('f').read(); f = open('f')
 pause(); together(lambda _: os.open('f', os.O_WRONLY | os.O_APPEND), range(200))";
@@ -70,7 +70,7 @@ pause(); together(lambda _: os.open('f', os.O_WRONLY | os.O_APPEND), range(200))
 
 #[test]
 fn who_is_killed_while_he_closes_a_file_keeps_no_lock() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     let program = "f = os.open('f', os.O_CREAT | os.O_RDWR)
 if not os.fork():
     lockf(f, LOCK_EX); tell(f); os.write(f, b'x'); pause()
@@ -82,7 +82,7 @@ signal.alarm(30); lockf(f, LOCK_EX)";
 
 #[test]
 fn locks_through_two_opens_go_with_the_last_though_closing_has_failed() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     let program = "if not os.fork():
     files = [os.open('f', os.O_CREAT | os.O_RDWR) for _ in range(2)]
     for at, f in enumerate(files): lockf(f, LOCK_EX, 1, at); tell(f)
@@ -97,7 +97,7 @@ os.wait(); time.sleep(0.2); go_on()";
 
 #[test]
 fn a_lock_is_taken_anew_after_an_unlocking_that_was_given_up() {
-    let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=1").up();
+    let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=1").patient().up();
     let program =
         "f = os.open('f', os.O_CREAT | os.O_RDWR); other = os.open('f', os.O_WRONLY | os.O_APPEND)
 if not os.fork():

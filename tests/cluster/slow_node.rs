@@ -26,7 +26,7 @@ print(\"median %.1f ms, worst %.1f ms\" % (times[25], times[-1]))'",
 #[test]
 fn pending_reads_do_not_delay_other_nodes() {
     const PENDING: u64 = 200;
-    let cluster = Setup::nodes(3).mounted("dfsa=1,timeo=300").up();
+    let cluster = Setup::nodes(3).mounted("dfsa=1,timeo=300").patient().up();
     let n1 = cluster.node(1);
     // More than comes with their opening.
     cluster.node(3).run("for i in $(seq 200); do head -c 200000 /dev/urandom >/data/f$i; done");
@@ -60,12 +60,8 @@ for thread in threads: thread.join()",
     // For docs/MEMBERSHIP.md; a time of a machine that does other things too decides nothing.
     let beside = times_of_reads(n1);
     println!("50 reads of 64 KiB from n2, alone:                  {alone}");
-    if waiting() >= PENDING {
-        println!("50 reads of 64 KiB from n2, {PENDING} pending on n3: {beside}");
-    } else {
-        // Some seconds later the members agree that n3 is dead, and what waits for it ends.
-        println!("this machine is too busy to time reads while others are pending");
-    }
+    println!("50 reads of 64 KiB from n2, {PENDING} pending on n3: {beside}");
+    assert!(waiting() >= PENDING, "the reads from n3 have ended meanwhile");
     assert_eq!(n1.run("cat /mfs/n1/etc/hostname && ls /mfs"), "n1\nn1\nn2\nn3");
     cluster.node(3).start();
     assert!(readers.wait().unwrap().success(), "the reads end when the node goes on");
@@ -89,7 +85,7 @@ for thread in threads: thread.join()";
 #[test]
 fn what_is_kept_for_a_silent_node_leaves_room_for_others() {
     const WRITES: u64 = 1_000;
-    let cluster = Setup::nodes(3).mounted("dfsa=1,hard").up();
+    let cluster = Setup::nodes(3).mounted("dfsa=1,hard").patient().up();
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     let mut filling = n1.command("python3").args(["-c", FILL]).spawn().unwrap();
     let there = |path: &str| n1.try_run(&format!("test -e {path}")).status.success();

@@ -31,7 +31,7 @@ def together(call, all):
     time.sleep(0.2); go_on(); list(results)
 ";
 
-/// Runs a program on n1; n2 stands still from its `pause` until its `go_on`.
+/// Runs a program on n1; n2 stands still from its `pause` until its `go_on`. Unless the cluster is `patient`, n2 is soon given up.
 pub(super) fn while_stopped(cluster: &Cluster, program: &str) {
     let n2 = cluster.node(2);
     run_until_asked(cluster, &format!("{BEGIN}{program}"), || n2.stop(), || n2.start());
@@ -72,11 +72,10 @@ pub(super) fn all_recalls_were_answered(cluster: &Cluster) {
     assert_eq!(cluster.node(2).daemon_figures()["mfs_server_recalls_unanswered_total"], 0);
 }
 
-/// Mounted `hard`: on a busy machine the home stands still for so long that it is taken for away, and the write would be told EHOSTDOWN.
 #[test]
 fn a_truncation_of_who_was_killed_takes_nothing_that_was_written_after_his_end() {
     for flags in TRUNCATING {
-        let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();
+        let cluster = Setup::nodes(2).patient().up();
         cluster.node(2).run("echo before >/data/f");
         let program = format!(
             "f = os.open('f', os.O_RDWR); os.stat('f'); pause()
@@ -90,7 +89,7 @@ together(lambda data: os.write(f, data), [b'new']); time.sleep(1); os.fsync(f)"
 
 #[test]
 fn a_hole_of_who_was_killed_is_seen_by_mappings() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     cluster.node(2).run("printf %4096s >/data/f");
     let program = "f = os.open('f', os.O_RDWR); there = mmap.mmap(f, 0); there[0]; os.fstat(f); there[0]; pause()
 killed(ctypes.CDLL(None).fallocate, f, 3, ctypes.c_long(0), ctypes.c_long(4096)); go_on(); signal.alarm(20)
@@ -111,7 +110,7 @@ fn is_remembered(cluster: &Cluster, command: &str, output: &str) {
 
 #[test]
 fn a_directory_is_remembered_again_after_a_change_of_who_was_killed() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     cluster.node(2).run("mkdir /data/d && touch /data/d/f");
     let program =
         "os.listdir('d'); os.stat('d/f'); os.stat('d'); pause(); killed(os.unlink, 'd/f'); go_on()";
@@ -157,7 +156,7 @@ fn a_directory_is_remembered_again_after_an_outage_but_not_before_its_change_is_
 /// Each truncation waits for a page that is being filled, and they are more than a session has under way.
 #[test]
 fn pages_are_filled_before_the_truncations_that_wait_for_them() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = Setup::nodes(2).patient().up();
     cluster.node(2).run("cd /data && truncate -s 64M $(seq 160)");
     let program = "files = [os.open(str(n), os.O_RDONLY) for n in range(1, 161)]
 maps = [mmap.mmap(f, 0, prot=mmap.PROT_READ) for f in files]
@@ -227,7 +226,7 @@ while said(os.fsync, g): time.sleep(0.1)";
 /// Both ask for more pages than they may at once, of two files, in another order; a third node has those, and stands still.
 #[test]
 fn two_nodes_that_read_ahead_crosswise_do_not_wait_for_each_other() {
-    let cluster = Setup::nodes(4).up();
+    let cluster = Setup::nodes(4).patient().up();
     let [n1, n2, n3, n4] = [1, 2, 3, 4].map(|number| cluster.node(number));
     n2.run("truncate -s 1M /data/x /data/y");
     let reader = format!(

@@ -24,6 +24,8 @@ pub struct Setup {
     pub plaintext: bool,
     /// Local processes use files through /mfs alone.
     pub mfs_only: bool,
+    /// Mounts do not give up a node that stands still.
+    pub patient: bool,
 }
 
 /// A running laboratory.
@@ -49,6 +51,7 @@ impl Setup {
             cpus: None,
             plaintext: false,
             mfs_only: false,
+            patient: false,
         }
     }
 
@@ -77,6 +80,14 @@ impl Setup {
     #[must_use]
     pub const fn mfs_only(mut self) -> Self {
         self.mfs_only = true;
+        self
+    }
+
+    /// With mounts that do not take a node for away because it is stopped. Else they do after about two seconds, which a busy machine
+    /// may take for what a test does meanwhile. Leases and `timeo` still run out; a mount that is made anew is as usual.
+    #[must_use]
+    pub const fn patient(mut self) -> Self {
+        self.patient = true;
         self
     }
 
@@ -124,7 +135,8 @@ impl Cluster {
             words.push("--bare");
         }
         let before = Machine::look();
-        let output = lab(&words);
+        let output =
+            lab_with(&words, setup.patient.then_some(("MFS_FAIL", "give-up=skip")).as_slice());
         let place = Location::caller();
         assert!(output.status.success(), "{place}: mfs lab {}: {}", words.join(" "), said(&output));
         Self { name, setup, before }
