@@ -535,6 +535,23 @@ def held(directory, _inputs):
     growth.each(os.close, files)
 
 
+def spread(directory, _inputs, cases=((250, "in turn"), (2000, "in turn"), (2000, "at random"))):
+    """A program sorts records into many files, without O_APPEND."""
+    growth.allow_descriptors()
+    for count, order in cases:
+        os.chdir(tempfile.mkdtemp(dir=directory))
+        files = [growth.create(name) for name in growth.names(count)]
+        chosen = files * 6 if order == "in turn" else random.choices(files, k=6 * count)
+        writing, closing = growth.each(lambda file: os.write(file, bytes(200)), chosen), growth.each(os.close, files)
+        yield f"a record to one of {count:,} open files {order}, with its part of closing them", writing + closing / 6
+        run("ls | xargs -P 8 -n 500 rm")
+
+
+def widespread(directory, inputs):
+    """Into so many that a round takes a second on the laboratory's own wire."""
+    return spread(directory, inputs, [(4500, "in turn")])
+
+
 def shared(directory, inputs):
     """Files of a project as a member finds them: they are another's, and have an access control list and a label."""
     member, files = "setpriv --reuid 1000 --regid 1000 --groups 50", f"{directory}/a/b"
@@ -750,7 +767,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
-    "samples": samples}
+    "samples": samples, "spread": spread, "widespread": widespread}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

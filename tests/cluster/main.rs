@@ -44,6 +44,7 @@ mod programs;
 mod recalls;
 mod remembered;
 mod requests;
+mod rounds;
 mod second_opens;
 mod set_later;
 mod shortcuts;

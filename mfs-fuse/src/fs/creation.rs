@@ -50,7 +50,7 @@ impl MountedFs {
             contents: None,
         };
         let own = self.change_name(&place, &name);
-        let stamp = self.cache.node(place.node).stamp();
+        let (stamp, asked) = (self.cache.node(place.node).stamp(), since_boot());
         let locked = self.cache.pages.locked.hold(parent);
         let (answer, open) = make_or_find(&place.backing, &origin, call).await;
         drop(locked);
@@ -70,6 +70,7 @@ impl MountedFs {
         let is_new = self.inodes.number_of(&file).is_none();
         let mut attr = self.admit(place.node, entry);
         let (node, home) = (place.node, place.home);
+        self.cache.behind.has_waited((node, home), request.asker, asked);
         self.cache.pages.changed((node, home));
         if !is_new {
             attr = self.believed_anyhow(request, (node, home), attr).await;

@@ -96,10 +96,12 @@ impl MountedFs {
         };
         let flags = call.flags | self.forgo_to_write(request.asker, &place).await;
         let (stamp, open) = (cache.stamp(), op::Open { flags, ..call });
+        let sent = since_boot();
         let answer = place.backing.call_leased(&request.origin(), open).await;
         let opened = answer.result.clone();
         let answer = answer.map(attr_of);
         self.may_write_behind(place.node, stamp, &answer);
+        self.cache.behind.has_waited(key, request.asker, sent);
         if empties {
             own.end_attr(since_boot(), &answer);
             self.note_emptied(key, ino, opened.is_ok());

@@ -138,11 +138,13 @@ impl MountedFs {
         };
         let cache = self.cache.node(open.node);
         let (stamp, own) = (cache.stamp(), self.change(open.node, open.home));
+        let asked = since_boot();
         let answer = open.backing.call_leased(&open.origin(asker), write).await;
         if open.writes_behind
             && let Some(attr) = attr_in(&answer.changed, open.home)
         {
             self.cache.behind.granted(&cache, stamp, open.node, answer.leases, attr, false);
+            self.cache.behind.has_waited(key, asker, asked);
         }
         if let Some(returning) = returning {
             returning.end(since_boot(), &answer);

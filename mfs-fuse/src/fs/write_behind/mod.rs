@@ -20,6 +20,7 @@ mod locks;
 mod parts;
 mod reading;
 mod reserve;
+mod rounds;
 mod seeking;
 mod seen;
 mod sending;
@@ -48,6 +49,7 @@ use self::lingering::AfterClosing;
 use self::locks::Locks;
 use self::parts::Parts;
 use self::reserve::Reserve;
+use self::rounds::{Price, Rounds};
 use self::seen::Seen;
 pub(super) use self::set::{foreseen, may_wait, shuts_out};
 pub(super) use self::window::Window;
@@ -62,7 +64,7 @@ use super::process::Asker;
 pub(super) const LATEST: Duration = Duration::from_millis(250);
 
 /// How long a file stays leased of which nothing is written: at its home, who opens it without wanting to wait
-/// (O_NONBLOCK) is refused meanwhile.
+/// (O_NONBLOCK) is refused meanwhile. Longer while its writer goes on with many others (`rounds`).
 const IDLE: Duration = Duration::from_secs(1);
 
 /// How often it is looked whether who waits has been killed.
@@ -96,6 +98,8 @@ struct File {
     attr: Option<Attr>,
     /// When it was leased, or written last.
     used: Duration,
+    /// What the lease has cost who is likely to write on, until it is given back.
+    price: Option<Price>,
     /// Its home refuses nobody on account of this lease: it is used by readings, too.
     is_lasting: bool,
     batch: Option<Batch>,
@@ -167,6 +171,7 @@ impl WriteBehind {
                 known,
                 attr: None,
                 used: now,
+                price: None,
                 is_lasting: false,
                 batch: None,
                 locks: None,
@@ -178,13 +183,20 @@ impl WriteBehind {
             let file = files.entry((home, attr.ino)).or_insert_with(new);
             (file.leased, file.known, file.used) = (true, known, now);
             (file.attr, file.is_length_taken) = (Some(attr.clone()), false);
-            file.is_lasting = is_lasting;
+            (file.is_lasting, file.price) = (is_lasting, None);
             return;
         }
         drop(files);
         // Else its home would guard the file until it is closed, and grant no other.
         if let Some(returns) = self.fs.get().and_then(|fs| fs.upgrade()?.cache.returns_of(home)) {
             returns.give_back(0, vec![(attr.ino, Leases::WRITE_BEHIND)]);
+        }
+    }
+
+    /// A thread has waited since `asked` for an answer that may have brought the lease.
+    pub(super) fn has_waited(&self, key: Key, asker: Asker, asked: Duration) {
+        if let Some(file) = self.files.lock().get_mut(&key).filter(|file| file.leased) {
+            file.price = Price::new(asker.tid, since_boot().saturating_sub(asked));
         }
     }
 
@@ -244,13 +256,15 @@ impl WriteBehind {
         };
         let mut files = self.files.lock();
         let due: Vec<_> = files.iter().filter(|(_, f)| is_due(f)).map(|(key, _)| *key).collect();
+        let leased = files.values().filter(|file| file.leased);
+        let rounds = Rounds::of(leased.filter_map(|file| Some((file.price?, file.used))));
         let idle = files.iter_mut().filter(|(_, file)| {
-            let is_old = file.leased && now.saturating_sub(file.used) >= IDLE;
+            let is_old = file.leased && rounds.is_idle(now, file.price, file.used);
             // What is under way may take longer than its home would wait for the lease.
             is_old && file.batch.is_none() && file.turn.try_lock().is_ok()
         });
         let idle = idle.map(|(key, file)| {
-            file.used = now; // the home asks for it soon
+            (file.used, file.price) = (now, None); // the home asks for it soon
             *key
         });
         let idle = idle.collect();

@@ -1,0 +1,67 @@
+//! A program that writes many files in turn keeps their leases, though its first round takes longer than an idle one lasts.
+
+use std::time::Duration;
+
+use mfs_tests::{Node, Setup, eventually};
+
+const LONG: Duration = Duration::from_secs(30);
+
+const FILES: u64 = 20;
+
+/// When its leases have ended it goes round until it is told; the first time each write waits.
+const WRITE: &str = "while not os.path.exists('/tmp/go'): time.sleep(0.02)
+for f in files: os.write(f, b'x')";
+
+/// Goes on until it is told, and keeps its files open afterwards.
+const GO_ROUND: &str = "open('/tmp/round', 'w').close()
+while not os.path.exists('/tmp/enough'): [os.write(f, b'x') for f in files]; time.sleep(0.02)
+input()";
+
+/// How many files in /data keep out who does not wait.
+fn leased(home: Node<'_>) -> usize {
+    let line = "for n in $(stat -c %i /data/*); do grep -sh \"LEASE .* WRITE .*:$n \" /proc/[0-9]*/fdinfo/* | head -n 1; done";
+    home.run(line).lines().count()
+}
+
+/// Whether the leases have stayed while the home took a tenth of a second for this operation on each file. All must end when the writing has.
+fn are_kept_while_it_lags(operation: &str) -> bool {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let lags: Vec<_> = (1..=FILES).map(|n| format!("apply:{operation}@{n}=lag")).collect();
+    n2.kill_daemon();
+    n2.start_failing(&lags.join(","));
+    eventually("n1 finds it again", LONG, || n1.try_run("stat /mfs/n2/data").status.success());
+    let first = if operation == "Write" { WRITE } else { "" };
+    let program = format!(
+        "import os, time; files = [os.open(f'/mfs/n2/data/{{n}}', os.O_CREAT | os.O_WRONLY) for n in range({FILES})]
+print('begun', flush=True)\n{first}\n{GO_ROUND}"
+    );
+    let recalls =
+        || n1.mount_figures()["mfs_client_recalls_received_total"].as_u64().expect("it is counted");
+    let (mut before, mut ended) = (recalls(), 0);
+    n1.run_paused(&program, &[], || {
+        if !first.is_empty() {
+            eventually("the leases of their creations end", LONG, || leased(n2) == 0);
+            before = recalls();
+            n1.run("touch /tmp/go");
+        }
+        eventually("it goes round", LONG, || n1.try_run("test -e /tmp/round").status.success());
+        eventually("all are leased", LONG, || leased(n2) as u64 == FILES);
+        ended = recalls() - before;
+        n1.run("touch /tmp/enough");
+        eventually("none is leased", LONG, || leased(n2) == 0);
+        n2.run(
+            "for f in /data/*; do dd if=$f iflag=nonblock status=none | grep -q x || exit; done",
+        );
+    });
+    // Those of the directory count, too.
+    ended < FILES / 5
+}
+
+/// A busy machine may hold the program up for a second. Without rounds a third of the leases end in each attempt.
+#[test]
+fn leases_outlast_the_waits_for_the_other_files_and_end_with_the_writing() {
+    for operation in ["Create", "Write"] {
+        assert!((0..3).any(|_| are_kept_while_it_lags(operation)), "{operation}");
+    }
+}
