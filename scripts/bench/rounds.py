@@ -552,6 +552,27 @@ def widespread(directory, inputs):
     return spread(directory, inputs, [(4500, "in turn")])
 
 
+def buckets(directory, _inputs, counts=(250, 1000)):
+    """A program makes small files in many directories in turn, as a store by hashes does. Its last directory is synced within the time."""
+    def put(path):
+        file = growth.create(path)
+        os.write(file, bytes(200))
+        os.close(file)
+
+    for count in counts:
+        top = tempfile.mkdtemp(dir=directory)
+        places = [f"{top}/{name}" for name in growth.names(count)]
+        growth.each(os.mkdir, places)
+        cool(directory)
+        paths = [f"{place}/{number}" for number in range(5) for place in places]
+        yield f"make a file in one of {count:,} directories in turn", growth.each(put, paths) + timed(["sync", places[-1]]) / len(paths)
+
+
+def many_buckets(directory, inputs):
+    """In so many that a round takes two seconds on the laboratory's own wire."""
+    return buckets(directory, inputs, [3000])
+
+
 def shared(directory, inputs):
     """Files of a project as a member finds them: they are another's, and have an access control list and a label."""
     member, files = "setpriv --reuid 1000 --regid 1000 --groups 50", f"{directory}/a/b"
@@ -767,7 +788,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
-    "samples": samples, "spread": spread, "widespread": widespread}
+    "samples": samples, "spread": spread, "widespread": widespread, "buckets": buckets, "many-buckets": many_buckets}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

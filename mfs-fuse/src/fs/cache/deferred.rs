@@ -20,6 +20,13 @@ use super::permissions::Permissions;
 /// How long the lease to keep back changes of names is kept that nobody uses.
 const IDLE_NAMES: Duration = Duration::from_secs(2);
 
+/// Who makes files in many directories in turn waits for three messages in each whose lease has ended. So that he comes back in time,
+/// each lease that came with a file makes the others of its kind last this much longer, while any of them is used.
+const ADDED_BY_EACH: Duration = Duration::from_millis(20);
+
+/// Most that is added so. Meanwhile other nodes wait for a recall before they look into such a directory.
+const MOST_ADDED: Duration = Duration::from_secs(8);
+
 /// How long programs wait for a home that has refused something after it was answered.
 const WARY: Duration = Duration::from_secs(10);
 
@@ -211,9 +218,14 @@ impl NodeCache {
     /// The directories in which that was possible in vain for a while: others are to look there without asking for it.
     pub(super) fn idle_names(&self, now: Duration) -> Vec<InodeNo> {
         let Inner { kept_names, deferred, .. } = &mut *self.inner.lock();
+        let filled = || kept_names.values().filter(|kept| !kept.removes);
+        let is_going_on = filled().any(|kept| now < kept.used + IDLE_NAMES);
+        let others = if is_going_on { filled().count() - 1 } else { 0 };
+        let added = ADDED_BY_EACH.saturating_mul(others.try_into().unwrap_or(u32::MAX));
         // Not before all is done that was answered, however slow their home is.
         let idle = kept_names.extract_if(|ino, kept| {
-            now.saturating_sub(kept.used) >= IDLE_NAMES && !deferred.contains_key(ino)
+            let added = if kept.removes { Duration::ZERO } else { added.min(MOST_ADDED) };
+            now >= kept.used + IDLE_NAMES + added && !deferred.contains_key(ino)
         });
         idle.map(|(ino, _)| ino).collect()
     }
@@ -291,6 +303,23 @@ mod tests {
             });
             assert_eq!(node.kept_permissions(NOW, home), None, "{lost:?}");
         }
+    }
+
+    /// A directory that was listed, and 1,000 in which files are made at so many milliseconds from each other. How many leases end
+    /// with the last file, and how many two seconds later.
+    fn ending(gap: u64) -> [usize; 2] {
+        let (node, file) = (NodeCache::default(), FileId::from_bytes("directory".into()).unwrap());
+        let at = |number: u64| Duration::from_millis(number * gap);
+        let ino = |number: u64| entry(number + 2, 0).attr.ino;
+        let filled = (1..=1_000).map(|number| (ino(number), KeptNames::to_make(&file, at(number))));
+        node.inner.lock().kept_names.extend(filled.chain([(ino(0), KeptNames::new(&file, at(0)))]));
+        [at(1_000), at(1_000) + IDLE_NAMES].map(|now| node.idle_names(now).len())
+    }
+
+    #[test]
+    fn leases_that_came_with_files_last_for_a_round_of_ten_seconds_and_end_with_the_work() {
+        assert_eq!(ending(10), [1, 1_000]);
+        assert_eq!(ending(20), [501, 500]);
     }
 
     #[test]
