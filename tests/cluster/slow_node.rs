@@ -67,13 +67,14 @@ for thread in threads: thread.join()",
     assert!(readers.wait().unwrap().success(), "the reads end when the node goes on");
 }
 
-/// Writes 1 MiB to each of 100 files of n3 when it is told to, all at the same time.
+/// Writes 1 MiB to each of 100 files of n3 when it is told to, all at the same time. Until then it writes a little, or its leases would end.
 const FILL: &str = "
 import os, threading, time
 files = [os.open('/mfs/n3/data/f%d' % n, os.O_WRONLY | os.O_CREAT) for n in range(100)]
-open('/tmp/open', 'w').close()
-while not os.path.exists('/tmp/go'): time.sleep(0.02)
+begun = threading.Barrier(100, lambda: open('/tmp/open', 'w').close())
 def fill(file):
+    os.pwrite(file, b'x', 0); begun.wait()
+    while not os.path.exists('/tmp/go'): os.pwrite(file, b'x', 0); time.sleep(0.2)
     os.write(file, bytes(1 << 20))
     open('/tmp/written.%d' % file, 'w').close()
 threads = [threading.Thread(target=fill, args=(file,)) for file in files]
