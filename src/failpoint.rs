@@ -56,6 +56,8 @@ pub enum Point {
     ReadLink,
     /// A peer that stands still is about to be given up.
     GiveUp,
+    /// A lease to keep back changes is about to be given back, since nobody uses it.
+    Idle,
     /// The home of a job that moves is about to tell the new node to let it go.
     LetGo,
 }
@@ -73,7 +75,7 @@ enum Fate {
     Lag,
     /// The connection that the point is about breaks.
     Cut,
-    /// What was about to be done is not, however often the point is reached.
+    /// What was about to be done is not, then or any later time.
     Skip,
 }
 
@@ -115,7 +117,7 @@ pub fn reach(point: Point, operation: impl FnOnce() -> &'static str) {
 /// Whether what is done at this point is to be left undone.
 #[must_use]
 pub fn skips(point: Point) -> bool {
-    let is_meant = |armed: &Armed| armed.point == point && armed.fate == Fate::Skip;
+    let is_meant = |armed: &Armed| armed.fate == Fate::Skip && armed.is_past(point);
     cfg!(debug_assertions) && ARMED.get().is_some_and(|armed| armed.iter().any(is_meant))
 }
 
@@ -157,7 +159,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -177,8 +179,14 @@ impl Point {
         Self::GetAttr,
         Self::ReadLink,
         Self::GiveUp,
+        Self::Idle,
         Self::LetGo,
     ];
+
+    /// Whether it is about what is done after a time, which can only be skipped.
+    const fn is_of_time(self) -> bool {
+        matches!(self, Self::GiveUp | Self::Idle)
+    }
 
     /// Whether it is about one connection, which can be cut.
     const fn is_of_connection(self) -> bool {
@@ -208,6 +216,7 @@ impl fmt::Display for Point {
             Self::GetAttr => "getattr",
             Self::ReadLink => "readlink",
             Self::GiveUp => "give-up",
+            Self::Idle => "idle",
             Self::LetGo => "let-go",
         })
     }
@@ -220,6 +229,13 @@ impl Armed {
     fn is_due(&self, point: Point, operation: &str) -> bool {
         let meant = self.operation.as_ref().is_none_or(|wanted| wanted == operation);
         self.point == point && meant && self.left.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+
+    /// Counts it likewise. Whether this is the time, or a later one.
+    fn is_past(&self, point: Point) -> bool {
+        let count = |left: u32| (left > 1).then(|| left - 1);
+        self.point == point
+            && self.left.try_update(Ordering::AcqRel, Ordering::Acquire, count).is_err()
     }
 }
 
@@ -243,8 +259,8 @@ impl FromStr for Armed {
             operation,
             left: AtomicU32::new(left),
             fate: match fate {
-                "skip" if point == Point::GiveUp => Fate::Skip,
-                _ if point == Point::GiveUp => return Err(wrong()),
+                "skip" if point.is_of_time() => Fate::Skip,
+                _ if point.is_of_time() => return Err(wrong()),
                 "kill" => Fate::Kill,
                 "stop" => Fate::Stop,
                 "hold" => Fate::Hold,
@@ -278,14 +294,21 @@ mod tests {
     }
 
     #[test]
+    fn one_that_is_skipped_stays_so() {
+        let armed: Armed = "idle@2=skip".parse().unwrap();
+        let reached = [Point::GiveUp, Point::Idle, Point::Idle, Point::Idle, Point::GiveUp];
+        assert_eq!(reached.map(|point| armed.is_past(point)), [false, false, true, true, false]);
+    }
+
+    #[test]
     fn what_means_no_point_is_refused() {
         for text in ["", "applied", "applied=", "no=kill", "send@0=kill", "send@x=kill", "=kill"] {
             assert!(text.parse::<Armed>().is_err(), "{text}");
         }
         for point in Point::ALL {
             let is_taken = |fate| format!("{point}={fate}").parse::<Armed>().is_ok();
-            assert_eq!(is_taken("kill"), point != Point::GiveUp, "{point}");
-            assert_eq!(is_taken("skip"), point == Point::GiveUp, "{point}");
+            assert_eq!(is_taken("kill"), !point.is_of_time(), "{point}");
+            assert_eq!(is_taken("skip"), point.is_of_time(), "{point}");
             assert_eq!(is_taken("cut"), point.is_of_connection(), "{point}");
         }
     }

@@ -9,11 +9,11 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// A directory of n2 with 40 files, which n1 has made, and may remove by itself.
 fn filled() -> Cluster {
-    filled_among(2)
+    filled_in(Setup::nodes(2).patient())
 }
 
-fn filled_among(nodes: u32) -> Cluster {
-    let cluster = Setup::nodes(nodes).mfs_only().up();
+fn filled_in(setup: Setup) -> Cluster {
+    let cluster = setup.mfs_only().keeping().up();
     cluster.node(2).run("mkdir -p /data && chmod 777 /data");
     cluster.node(1).run(
         "mkdir /mfs/n2/data/d && cd /mfs/n2/data/d && for n in $(seq 40); do echo $n >$n; done",
@@ -59,7 +59,7 @@ fn who_removes_and_closes_does_not_wait_for_the_home() {
 /// Nor in a directory that takes several messages to list; and the leases on files that were read go with their removals.
 #[test]
 fn who_clears_a_large_directory_does_not_wait_and_is_asked_for_nothing() {
-    let cluster = Setup::nodes(2).mfs_only().up();
+    let cluster = Setup::nodes(2).mfs_only().keeping().patient().up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.run("mkdir -p /data/d && cd /data/d && for n in $(seq 2500); do echo $n >$n; done");
     let program = "import os, sys; os.chdir('/mfs/n2/data/d')
@@ -128,7 +128,7 @@ fn who_is_somebody_else_at_the_home_waits_for_its_answer() {
 /// before n1 has asked for all that it has answered.
 #[test]
 fn who_removes_something_beside_others_waits_for_no_time_limit() {
-    let cluster = filled_among(3);
+    let cluster = filled_in(Setup::nodes(3).patient());
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     let is_stopped = |node: Node<'_>| {
         let state = "grep -q '^State:.T' /proc/$(pgrep -x -o mount.mfs)/status";
@@ -139,7 +139,7 @@ fn who_removes_something_beside_others_waits_for_no_time_limit() {
     eventually("n3 is about to ask for it", LONG, || {
         n3.run("cat /run/mfs/mfs-fuse.log").contains("fail point send of \"Unlink\": Hold")
     });
-    n1.run("umount /mfs && MFS_FAIL=send:Unlink@3=stop mount /mfs");
+    n1.remount("dfsa=1", &["send:Unlink@3=stop"]);
     let program = "import os; os.chdir('/mfs/n2/data/d'); os.mkdir('new'); os.rmdir('new')
 for name in os.listdir(): os.stat(name)
 for name in range(11, 41): os.unlink(str(name))";
@@ -160,9 +160,9 @@ for name in range(11, 41): os.unlink(str(name))";
 /// A new file goes first, with which the lease on the directory must not come back.
 #[test]
 fn a_late_removal_takes_nothing_that_others_have_written() {
-    let cluster = filled();
+    let cluster = filled_in(Setup::nodes(2));
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    n1.remount("hard", &[]);
     let program =
         "import os; os.chdir('/mfs/n2/data/d'); os.listdir(); [os.stat(name) for name in '123']
 print('begun', flush=True); input()
@@ -179,7 +179,7 @@ os.close(os.open('made', os.O_WRONLY | os.O_CREAT)); [os.unlink(name) for name i
 fn who_closes_a_file_to_others_is_not_answered_before_it_is() {
     let cluster = filled();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o timeo=2 mfs /mfs");
+    n1.remount("timeo=2", &[]);
     let program = "import os; f = os.open('/mfs/n2/data/d/1', os.O_WRONLY); os.fstat(f)
 print('begun', flush=True); input()
 try: os.fchmod(f, 0o600)

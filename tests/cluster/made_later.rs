@@ -23,7 +23,16 @@ def told(call, *words):
 ";
 
 pub(super) fn cluster(nodes: u32) -> Cluster {
-    let cluster = Setup::nodes(nodes).mfs_only().up();
+    with_data(Setup::nodes(nodes))
+}
+
+/// For a program that is to go on without its home, however long it has paused.
+fn patient() -> Cluster {
+    with_data(Setup::nodes(2).keeping().patient())
+}
+
+fn with_data(setup: Setup) -> Cluster {
+    let cluster = setup.mfs_only().up();
     cluster.node(2).run("mkdir -p /data && chmod 777 /data");
     cluster
 }
@@ -62,7 +71,7 @@ for n in range({files}):
 /// Its bytes, its attributes and its closing go with its creation; and the program does not wait even for that.
 #[test]
 fn a_small_file_is_made_written_and_closed_by_one_message_that_nobody_waits_for() {
-    let cluster = cluster(2);
+    let cluster = patient();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     // Not stopped: to a home that is silent for long all would be sent again.
     hold(&cluster, "apply:Create@1=hold");
@@ -122,8 +131,9 @@ for mount in 'mfs', 'other':
 /// The lease on a directory is given back when it is not used, and comes again with the next file.
 #[test]
 fn who_comes_back_to_a_directory_waits_for_the_first_file_alone() {
-    let cluster = cluster(2);
+    let cluster = with_data(Setup::nodes(2).patient());
     let n2 = cluster.node(2);
+    cluster.node(1).remount("dfsa=1", &["idle@2=skip"]);
     let program = "import time; time.sleep(3); put(0); pause(); [put(n) for n in range(1, 10)]";
     run(&cluster, "d", program, || n2.stop());
     n2.start();
@@ -135,7 +145,7 @@ fn who_comes_back_to_a_directory_waits_for_the_first_file_alone() {
 fn a_kill_of_the_home_at_any_step_of_it_is_not_noticed() {
     let cluster = cluster(2);
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    n1.remount("hard", &[]);
     for point in ["apply:Create", "applied:Create", "apply:Write", "applied:Write", "reply:Create"]
     {
         n2.kill_daemon();
@@ -157,7 +167,7 @@ fn a_kill_of_the_home_at_any_step_of_it_is_not_noticed() {
 /// Its lease ends meanwhile, and another node makes files of two of the names: an empty one, as for a lock, is not its own.
 #[test]
 fn what_a_node_has_made_that_was_cut_off_comes_later_and_overwrites_nothing() {
-    let cluster = cluster(3);
+    let cluster = with_data(Setup::nodes(3).keeping());
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     let program = "pause(); [put(n) for n in range(10)]; print('done')";
     assert_eq!(run(&cluster, "d", program, || n1.partition()), "done");
@@ -176,9 +186,9 @@ fn what_a_node_has_made_that_was_cut_off_comes_later_and_overwrites_nothing() {
 /// The home is silent for longer than programs wait, and does it afterwards.
 #[test]
 fn what_was_made_unheard_is_found_again_and_not_made_twice() {
-    let cluster = cluster(2);
+    let cluster = with_data(Setup::nodes(2).keeping());
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o timeo=2 mfs /mfs");
+    n1.remount("timeo=2", &[]);
     let program = "pause(); [put(n) for n in range(10)]; print(told(os.listdir))";
     let said = run(&cluster, "d", program, || n2.stop());
     assert!(["ETIMEDOUT", "EHOSTDOWN"].contains(&said.as_str()), "{said}");
@@ -191,7 +201,7 @@ fn what_was_made_unheard_is_found_again_and_not_made_twice() {
 /// By whatever is done next through its descriptor, and once by fsync(2) of the directory; the next program is refused itself.
 #[test]
 fn a_file_that_the_home_refuses_is_told_of() {
-    let cluster = cluster(2);
+    let cluster = patient();
     let n2 = cluster.node(2);
     n2.run("mkdir /data/few && mount -t tmpfs -o nr_inodes=4 tmpfs /data/few");
     let program = "pause(); d = os.open('.', 0)
@@ -218,7 +228,7 @@ print(set(said[100:]), 'ENOSPC' in heard or not lost)";
 /// All are made later, since the home stands still meanwhile.
 #[test]
 fn what_finds_no_room_after_it_was_closed_is_told_by_its_directory() {
-    let cluster = cluster(2);
+    let cluster = patient();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.run("mkdir /data/small && mount -t tmpfs -o size=64k tmpfs /data/small");
     run(&cluster, "small/d", "pause(); [put(n) for n in range(30)]", || n2.stop());
@@ -231,7 +241,7 @@ fn what_finds_no_room_after_it_was_closed_is_told_by_its_directory() {
 /// What is made just before the end of a mount is not lost with it.
 #[test]
 fn the_end_of_a_mount_waits_for_them() {
-    let cluster = cluster(2);
+    let cluster = patient();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     run(&cluster, "d", "pause(); [put(n) for n in range(40)]", || n2.stop());
     n1.run("umount /mfs");
@@ -284,9 +294,9 @@ print(os.stat('m/stamp').st_mtime < os.stat('m/stamp').st_ctime)";
 /// The home has made it and could not say so. Somebody finds it, and writes as many bytes.
 #[test]
 fn what_was_made_unheard_is_not_filled_again_over_what_others_wrote() {
-    let cluster = cluster(2);
+    let cluster = with_data(Setup::nodes(2).keeping());
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    n1.remount("hard", &[]);
     n2.kill_daemon();
     n2.start_failing("reply:Create=kill");
     let program =

@@ -26,7 +26,11 @@ def told(call, *words):
 
 /// With a tree that this line has made in `/data/top` of n2.
 fn given(nodes: u32, line: &str) -> Cluster {
-    let cluster = Setup::nodes(nodes).mfs_only().up();
+    given_in(Setup::nodes(nodes).keeping().patient(), line)
+}
+
+fn given_in(setup: Setup, line: &str) -> Cluster {
+    let cluster = setup.mfs_only().up();
     cluster.node(2).run(&format!("mkdir -p /data/top && cd /data/top && {line}"));
     cluster
 }
@@ -61,8 +65,11 @@ fn who_removes_a_tree_does_not_wait_and_it_goes_though_the_home_is_killed() {
 /// The tree is remembered, and its leases are over, when the program begins.
 #[test]
 fn the_leases_of_a_tree_are_there_before_who_removes_it() {
-    let cluster = given(2, "for d in a b c d; do mkdir $d; touch $d/1 $d/2; done");
+    let cluster =
+        given_in(Setup::nodes(2).patient(), "for d in a b c d; do mkdir $d; touch $d/1 $d/2; done");
     let (n1, n2) = (cluster.node(1), cluster.node(2));
+    // Its five leases end, and no later ones.
+    n1.remount("dfsa=1", &["idle@6=skip"]);
     let program = "import json, subprocess
 def listings():
     figures = json.loads(subprocess.check_output(['mfs', 'stats', '--json'], cwd='/'))['mounts'][0]['metrics']
@@ -104,9 +111,9 @@ print(*[told(os.rmdir, name) for name in ['point', 'new', 'full']], told(os.fsyn
 /// As one that is a lock.
 #[test]
 fn a_late_removal_takes_no_directory_that_others_have_made() {
-    let cluster = given(2, "mkdir replaced same");
+    let cluster = given_in(Setup::nodes(2).keeping(), "mkdir replaced same");
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    n1.remount("hard", &[]);
     run(&cluster, "listed('.'); pause(); os.rmdir('replaced'); os.rmdir('same')", || {
         n1.partition()
     });
@@ -124,13 +131,14 @@ fn who_changes_a_tree_that_is_being_removed_waits_for_no_time_limit() {
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));
     let is_held =
         |node: mfs_tests::Node<'_>| node.run("cat /run/mfs/mfs-fuse.log").contains(": Hold");
-    let hold = |what| {
-        format!("mkfifo /run/mfs/go-on && umount /mfs && MFS_FAIL=send:{what}=hold mount /mfs")
+    let hold = |node: mfs_tests::Node<'_>, point| {
+        node.run("mkfifo /run/mfs/go-on");
+        node.remount("dfsa=1", &[point]);
     };
-    n3.run(&hold("MakeDir"));
+    hold(n3, "send:MakeDir=hold");
     let mut other = n3.command("mkdir").arg("/mfs/n2/data/top/new").spawn().expect("it starts");
     eventually("n3 is about to ask for it", LONG, || is_held(n3));
-    n1.run(&hold("RemoveDir"));
+    hold(n1, "send:RemoveDir=hold");
     run(&cluster, "os.mkdir('x'); os.unlink('t/1'); listed('.'); pause(); os.rmdir('t')", || ());
     eventually("n1 has answered more than it has asked for", LONG, || is_held(n1));
     let figure = |name: &str| n2.daemon_figures()[name].as_u64().expect("a number");
@@ -160,9 +168,9 @@ os.utime('d', (1, 2)); os.chown('d', 0, 0); os.chmod('d', 0o555); print('done')"
 
 #[test]
 fn a_late_mode_opens_no_directory_that_others_have_closed() {
-    let cluster = given(2, "mkdir -m 750 closed same");
+    let cluster = given_in(Setup::nodes(2).keeping(), "mkdir -m 750 closed same");
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o hard mfs /mfs");
+    n1.remount("hard", &[]);
     let program = "listed('.'); pause(); os.chmod('closed', 0o755); os.chmod('same', 0o755)";
     run(&cluster, program, || n1.partition());
     n2.run("chmod 700 /mfs/n2/data/top/closed");
@@ -177,10 +185,11 @@ fn a_late_mode_opens_no_directory_that_others_have_closed() {
 fn who_closes_a_directory_to_others_or_gives_it_away_is_not_answered_before_it_is() {
     let cluster = given(2, "mkdir d e f; mkdir -m 777 g");
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n1.run("umount /mfs && mount -t mfs -o timeo=2 mfs /mfs");
+    n1.remount("timeo=2", &[]);
     let program = "import concurrent.futures as futures
+pool = futures.ThreadPoolExecutor(4)
 listed('.'); pause(); calls = [(os.chmod, 'd', 0o700), (os.chown, 'e', 7, 7), (os.chmod, 'f', 0o775), (os.chmod, 'g', 0o1777)]
-print(*futures.ThreadPoolExecutor(4).map(lambda call: told(*call) == 'done', calls))";
+print(*pool.map(lambda call: told(*call) == 'done', calls))";
     assert_eq!(run(&cluster, program, || n2.stop()), "False False True False");
     n2.start();
 }

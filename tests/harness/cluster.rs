@@ -26,6 +26,8 @@ pub struct Setup {
     pub mfs_only: bool,
     /// Mounts do not give up a node that stands still.
     pub patient: bool,
+    /// Mounts do not give back the leases to keep back changes that nobody uses.
+    pub keeping: bool,
 }
 
 /// A running laboratory.
@@ -52,6 +54,7 @@ impl Setup {
             plaintext: false,
             mfs_only: false,
             patient: false,
+            keeping: false,
         }
     }
 
@@ -84,11 +87,25 @@ impl Setup {
     }
 
     /// With mounts that do not take a node for away because it is stopped. Else they do after about two seconds, which a busy machine
-    /// may take for what a test does meanwhile. Leases and `timeo` still run out; a mount that is made anew is as usual.
+    /// may take for what a test does meanwhile. Leases and `timeo` still run out; a mount that is made anew is as usual, unless by [`Node::remount`].
     #[must_use]
     pub const fn patient(mut self) -> Self {
         self.patient = true;
         self
+    }
+
+    /// With mounts that keep their leases to keep back changes until those are recalled or run out. Else an unused one ends after
+    /// one or two seconds, and a program that was to go on without its home waits for it.
+    #[must_use]
+    pub const fn keeping(mut self) -> Self {
+        self.keeping = true;
+        self
+    }
+
+    /// The fail points that make mounts so.
+    fn points(&self) -> Vec<&'static str> {
+        let points = [(self.patient, "give-up=skip"), (self.keeping, "idle=skip")];
+        points.into_iter().filter_map(|(is_armed, point)| is_armed.then_some(point)).collect()
     }
 
     /// Without a cluster on the nodes.
@@ -135,8 +152,9 @@ impl Cluster {
             words.push("--bare");
         }
         let before = Machine::look();
-        let output =
-            lab_with(&words, setup.patient.then_some(("MFS_FAIL", "give-up=skip")).as_slice());
+        let points = setup.points().join(",");
+        let armed = (!points.is_empty()).then_some(("MFS_FAIL", points.as_str()));
+        let output = lab_with(&words, armed.as_slice());
         let place = Location::caller();
         assert!(output.status.success(), "{place}: mfs lab {}: {}", words.join(" "), said(&output));
         Self { name, setup, before }
@@ -145,6 +163,11 @@ impl Cluster {
     /// The laboratory's name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The fail points that all its mounts have.
+    pub(crate) fn points(&self) -> Vec<&'static str> {
+        self.setup.points()
     }
 
     /// The node n`number`.

@@ -122,6 +122,13 @@ impl<'a> Node<'a> {
         line.trim_end().to_owned()
     }
 
+    /// Mounts /mfs anew with these options, and these fail points beside those of its cluster.
+    pub fn remount(&self, options: &str, points: &[&str]) {
+        let points = [&self.cluster.points(), points].concat().join(",");
+        let armed = if points.is_empty() { points } else { format!("MFS_FAIL={points}") };
+        self.run(&format!("umount /mfs && {armed} mount -t mfs -o {options} mfs /mfs"));
+    }
+
     /// The figures of its mount at /mfs.
     pub fn mount_figures(&self) -> Value {
         self.figures()["mounts"][0]["metrics"].clone()

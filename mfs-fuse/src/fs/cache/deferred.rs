@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::client::{Answered, Finality};
+use mfs::failpoint::{self, Point};
 use mfs::lease::Stamp;
 use mfs::types::op::Entry;
 use mfs::types::{Attr, FileId, FileName, InodeNo, Leases};
@@ -225,7 +226,8 @@ impl NodeCache {
         // Not before all is done that was answered, however slow their home is.
         let idle = kept_names.extract_if(|ino, kept| {
             let added = if kept.removes { Duration::ZERO } else { added.min(MOST_ADDED) };
-            now >= kept.used + IDLE_NAMES + added && !deferred.contains_key(ino)
+            let is_idle = now >= kept.used + IDLE_NAMES + added && !deferred.contains_key(ino);
+            is_idle && !failpoint::skips(Point::Idle)
         });
         idle.map(|(ino, _)| ino).collect()
     }

@@ -36,6 +36,7 @@ use futures_util::future::join_all;
 use mfs::client::{Answered, Returns};
 use mfs::clock::since_boot;
 use mfs::eager;
+use mfs::failpoint::{self, Point};
 use mfs::lease::Stamp;
 use mfs::sync::Mutex;
 use mfs::types::op;
@@ -261,7 +262,8 @@ impl WriteBehind {
         let idle = files.iter_mut().filter(|(_, file)| {
             let is_old = file.leased && rounds.is_idle(now, file.price, file.used);
             // What is under way may take longer than its home would wait for the lease.
-            is_old && file.batch.is_none() && file.turn.try_lock().is_ok()
+            let is_idle = is_old && file.batch.is_none() && file.turn.try_lock().is_ok();
+            is_idle && !failpoint::skips(Point::Idle)
         });
         let idle = idle.map(|(key, file)| {
             (file.used, file.price) = (now, None); // the home asks for it soon
