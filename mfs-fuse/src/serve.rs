@@ -93,7 +93,7 @@ pub fn serve(mut config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result
 /// What the kernel keeps on lease is let go in time, also when no node says anything any more, and at once when the
 /// machine has slept: the kernel's own clock has stood still meanwhile.
 async fn look_at_leases(fs: Arc<MountedFs>, guardian: Option<Arc<Guardian>>, mut looks: Ticks) {
-    let mut ebb = Ebb::default();
+    let (mut ebb, mut of_contents) = (Ebb::default(), Ebb::default());
     loop {
         if let Some(guardian) = &guardian {
             guardian.beat(since_boot());
@@ -105,6 +105,9 @@ async fn look_at_leases(fs: Arc<MountedFs>, guardian: Option<Arc<Guardian>>, mut
                 fs.shrink();
                 give_back_memory();
             });
+        }
+        if of_contents.step(since_boot(), fs.cache.behind.reserved_pages()) {
+            tokio::task::spawn_blocking(give_back_memory);
         }
         looks.next().await;
     }

@@ -1,5 +1,5 @@
 //! `Ebb`: when a daemon has forgotten so many files that the memory they took is to be given back: a mount those that its
-//! kernel knew, a server those that it watched for mounts.
+//! kernel knew, a server those that it watched for mounts. Pages of files may be counted likewise.
 //!
 //! Tables keep their room, and the allocator its pages. Both are freed once after each great forgetting, when it is over:
 //! the kernel forgets because somebody else needs the memory.

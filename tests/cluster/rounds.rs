@@ -1,4 +1,5 @@
-//! A program that writes many files in turn keeps their leases, though its first round takes longer than an idle one lasts.
+//! A program that writes many files in turn keeps their leases, though its first round takes longer than an idle one lasts;
+//! and what it has read of them.
 
 use std::time::Duration;
 
@@ -64,4 +65,24 @@ fn leases_outlast_the_waits_for_the_other_files_and_end_with_the_writing() {
     for operation in ["Create", "Write"] {
         assert!((0..3).any(|_| are_kept_while_it_lags(operation)), "{operation}");
     }
+}
+
+/// The room that files have in common takes the beginnings of 1,024. Each has a count, which the home sets anew in every seventh.
+#[test]
+fn who_reads_and_writes_many_files_in_turn_fetches_each_once_until_another_writes() {
+    let cluster = Setup::nodes(2).keeping().patient().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("cd /data && seq 0 1199 | xargs truncate -s 40000");
+    let program = "import os, resource; resource.setrlimit(resource.RLIMIT_NOFILE, (2000, 2000))
+files = [os.open(f'/mfs/n2/data/{n}', os.O_RDWR) for n in range(1200)]
+def count():
+    for f in files: os.pwrite(f, bytes([os.pread(f, 1, 0)[0] + 1]), 0)
+count(); count(); count(); print('begun', flush=True); input(); count()
+for f in files: os.close(f)";
+    n1.run_paused(program, &[], || {
+        assert!(n1.sent("Read") < 1_300, "{}", n1.mount_figures());
+        n2.run("for n in $(seq 0 7 1199); do printf A 1<>/data/$n; done");
+    });
+    let look = "print(all(open(f'/data/{n}', 'rb').read(1) == (b'\\4' if n % 7 else b'B') for n in range(1200)))";
+    assert_eq!(n2.run(&format!("python3 -c \"{look}\"")), "True");
 }

@@ -79,7 +79,7 @@ pub struct WriteBehind {
     bytes: AtomicUsize,
     /// How many are known beside those.
     seen_bytes: Arc<AtomicUsize>,
-    /// Files that are read all over are not counted there, but here.
+    /// Files that have room of their own are not counted there, but here.
     reserve: Reserve,
     given_up: GivenUp,
     /// Who keeps the lease when he looks at what he has written.
@@ -335,6 +335,11 @@ impl WriteBehind {
         let files = self.files.lock();
         let file = files.get(&key).filter(|file| file.leased);
         file.and_then(|file| file.attr.as_ref()).is_some_and(|attr| attr.xattrs.lacks(name))
+    }
+
+    /// The room that files have of their own, in pages of 4 KiB.
+    pub fn reserved_pages(&self) -> usize {
+        self.reserve.taken() >> 12
     }
 
     /// Whether a file is leased so, or anything of it is yet to go home.

@@ -1,6 +1,6 @@
-//! `Reserve`: the memory for files that are open for writing and read all over, as databases are (`seen`).
+//! `Reserve`: the memory for files that are open for writing and read all over, as databases are, or among thousands of others (`seen`).
 //!
-//! Each gets room for all of itself or none: files that shared too little would fetch each other out.
+//! Each gets room for all that it needs or none: files that shared too little would fetch each other out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -25,6 +25,11 @@ impl Reserve {
         let add = |taken: usize| taken.checked_add(bytes).filter(|all| *all as u64 <= most);
         self.0.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Reserved { bytes, of_all: Arc::clone(&self.0) })
+    }
+
+    /// How many are taken.
+    pub(super) fn taken(&self) -> usize {
+        self.0.load(Relaxed)
     }
 }
 

@@ -23,8 +23,11 @@ const MOST_IF_READ: usize = 8 << 20;
 /// Most pieces of one file, unless they are larger than a page: tiny ones take more than their bytes.
 const MOST_PIECES: usize = 8_192;
 
-/// Most bytes of all files.
+/// Most bytes of all files that have no room of their own.
 const MOST_OF_ALL: usize = 32 << 20;
+
+/// Most room of its own for a file that is read while others have taken all of that.
+const MOST_IF_CROWDED: usize = 2 * MOST_FETCHED as usize;
 
 /// Larger writes are copied away, not read again, unless they replace what is known. Nor is a piece larger, so that cutting it costs little.
 const LARGE: usize = 32 << 10;
@@ -113,6 +116,9 @@ impl Seen {
         let length = bet.clamp(asked, MOST_FETCHED).min(self.end - start);
         self.room = MOST_IF_READ;
         if !self.has_room(length as usize) {
+            self.ask_for_room(length as usize, reserve);
+        }
+        if !self.has_room(length as usize) {
             self.forget();
         }
         self.has_room(length as usize).then_some(Wanted {
@@ -137,6 +143,20 @@ impl Seen {
             self.add_room(reserve(self.end.saturating_add(growth) - had)?);
         }
         Some((from, stop - from))
+    }
+
+    /// Takes room of its own for so many bytes more and some writes, if it has few: else each reading of the files that came last
+    /// would take a message, and have what was written to them sent first.
+    fn ask_for_room(&mut self, more: usize, reserve: Reserving<'_>) {
+        let needed = self.bytes + more;
+        if needed > MOST_IF_CROWDED || self.pieces.len() >= MOST_PIECES {
+            return;
+        }
+        let wanted = (needed + LARGE).next_power_of_two().min(MOST_IF_CROWDED);
+        let had = self.reserved.as_ref().map_or(0, |reserved| reserved.bytes);
+        if let Some(room) = reserve(wanted.saturating_sub(had) as u64) {
+            self.add_room(room);
+        }
     }
 
     fn add_room(&mut self, more: Reserved) {
@@ -481,6 +501,45 @@ mod tests {
             let times = fetched_at_random(&mut seen, (&reserve, most));
             assert!(expected.contains(&times), "{times}");
         }
+    }
+
+    /// Reads a page, where so many bytes may be reserved. Whether that takes a message.
+    fn misses(seen: &mut Seen, page: u64, (reserve, most): (&Reserve, u64)) -> bool {
+        let is_missed = seen.read(page * PAGE, PAGE as usize).is_none();
+        let plan = || seen.plan(page * PAGE, PAGE as u32, &|bytes| reserve.take(bytes, most));
+        if let Some(Wanted { offset, size, age }) = is_missed.then(plan).flatten() {
+            seen.add_read(age, offset, &vec![0; size as usize]);
+        }
+        is_missed
+    }
+
+    #[test]
+    fn many_files_that_are_read_and_written_in_turn_get_room_while_there_is_any() {
+        for (most, again) in [(1 << 30, 0), (64 << 20, 952), (0, 1_976)] {
+            let (all, reserve) = (Arc::default(), Reserve::default());
+            let mut files: Vec<_> =
+                (0..3_000).map(|_| Seen::new(1 << 20, Arc::clone(&all))).collect();
+            let mut round = || {
+                let missed = files.iter_mut().map(|seen| {
+                    let is_missed = misses(seen, 0, (&reserve, most));
+                    seen.write(0, b"new");
+                    is_missed
+                });
+                missed.filter(|is_missed| *is_missed).count()
+            };
+            assert_eq!([round(), round()], [3_000, again]);
+            drop(files);
+            assert!(all.load(Ordering::Relaxed) == 0 && reserve.take(most, most).is_some());
+        }
+    }
+
+    #[test]
+    fn a_stream_beside_them_is_fetched_ahead_in_little_room() {
+        let (mut seen, reserve) =
+            (Seen::new(1 << 30, Arc::new(MOST_OF_ALL.into())), Reserve::default());
+        let times =
+            (0..10_000).filter(|page| misses(&mut seen, *page, (&reserve, 1 << 30))).count();
+        assert!(times < 100 && reserve.take(0, MOST_IF_CROWDED as u64).is_some(), "{times}");
     }
 
     #[test]
