@@ -552,6 +552,30 @@ def widespread(directory, inputs):
     return spread(directory, inputs, [(4500, "in turn")])
 
 
+def updates(directory, _inputs, counts=(250, 1500, 4000)):
+    """A program keeps many files open, and changes the head and one record of each in turn, as one that keeps time series does."""
+    def update(file):
+        for at in 0, 50_000:
+            os.pwrite(file, os.pread(file, 100, at), at)
+
+    growth.allow_descriptors()
+    for count in counts:
+        os.chdir(tempfile.mkdtemp(dir=directory))
+        for name in growth.names(count):
+            file = growth.create(name)
+            os.write(file, bytes(60_000))
+            os.close(file)
+        files = [os.open(name, os.O_RDWR) for name in growth.names(count)]
+        updating, closing = growth.each(update, files * 6), growth.each(os.close, files)
+        yield f"read and write two records in one of {count:,} open files, with its part of closing them", updating + closing / 6
+        run("ls | xargs -P 8 -n 500 rm")
+
+
+def few_updates(directory, inputs):
+    """So few that it ends in time over a slow link."""
+    return updates(directory, inputs, [1500])
+
+
 def buckets(directory, _inputs, counts=(250, 1000)):
     """A program makes small files in many directories in turn, as a store by hashes does. Its last directory is synced within the time."""
     def put(path):
@@ -788,7 +812,8 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
-    "samples": samples, "spread": spread, "widespread": widespread, "buckets": buckets, "many-buckets": many_buckets}
+    "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
+    "buckets": buckets, "many-buckets": many_buckets}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -13,6 +13,9 @@ const FILES: u64 = 20;
 const WRITE: &str = "while not os.path.exists('/tmp/go'): time.sleep(0.02)
 for f in files: os.write(f, b'x')";
 
+/// Each write brings a lease at once, and the reading under it waits.
+const READ: &str = "for f in files: os.write(f, b'x'); os.pread(f, 1, 500_000)";
+
 /// Goes on until it is told, and keeps its files open afterwards.
 const GO_ROUND: &str = "open('/tmp/round', 'w').close()
 while not os.path.exists('/tmp/enough'): [os.write(f, b'x') for f in files]; time.sleep(0.02)
@@ -28,20 +31,28 @@ fn leased(home: Node<'_>) -> usize {
 fn are_kept_while_it_lags(operation: &str) -> bool {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    let lags: Vec<_> = (1..=FILES).map(|n| format!("apply:{operation}@{n}=lag")).collect();
+    let point = if operation == "Read" { "reply" } else { "apply" };
+    let lags: Vec<_> = (1..=FILES).map(|n| format!("{point}:{operation}@{n}=lag")).collect();
     n2.kill_daemon();
     n2.start_failing(&lags.join(","));
     eventually("n1 finds it again", LONG, || n1.try_run("stat /mfs/n2/data").status.success());
-    let first = if operation == "Write" { WRITE } else { "" };
+    let (first, flags) = match operation {
+        "Write" => (WRITE, "os.O_WRONLY"),
+        "Read" => (READ, "os.O_RDWR"),
+        _ => ("", "os.O_WRONLY"),
+    };
+    if first == READ {
+        n2.run(&format!("for n in $(seq 0 {}); do yes | head -c 1M >/data/$n; done", FILES - 1));
+    }
     let program = format!(
-        "import os, time; files = [os.open(f'/mfs/n2/data/{{n}}', os.O_CREAT | os.O_WRONLY) for n in range({FILES})]
+        "import os, time; files = [os.open(f'/mfs/n2/data/{{n}}', os.O_CREAT | {flags}) for n in range({FILES})]
 print('begun', flush=True)\n{first}\n{GO_ROUND}"
     );
     let recalls =
         || n1.mount_figures()["mfs_client_recalls_received_total"].as_u64().expect("it is counted");
     let (mut before, mut ended) = (recalls(), 0);
     n1.run_paused(&program, &[], || {
-        if !first.is_empty() {
+        if first == WRITE {
             eventually("the leases of their creations end", LONG, || leased(n2) == 0);
             before = recalls();
             n1.run("touch /tmp/go");
@@ -62,7 +73,7 @@ print('begun', flush=True)\n{first}\n{GO_ROUND}"
 /// A busy machine may hold the program up for a second. Without rounds a third of the leases end in each attempt.
 #[test]
 fn leases_outlast_the_waits_for_the_other_files_and_end_with_the_writing() {
-    for operation in ["Create", "Write"] {
+    for operation in ["Create", "Write", "Read"] {
         assert!((0..3).any(|_| are_kept_while_it_lags(operation)), "{operation}");
     }
 }

@@ -119,8 +119,12 @@ impl MountedFs {
     ) -> Result<(), Errno> {
         let Wanted { offset, size, age } = wanted;
         let read = op::Read { open: open.bring_home(asker).await?, offset, size, pages: false };
+        let asked = since_boot();
         let data = open.backing.call(&open.origin(asker), read).await?.data;
         self.while_alone(open, |file| {
+            if let Some(price) = &mut file.price {
+                price.add(asker.tid, since_boot().saturating_sub(asked));
+            }
             file.seen.as_mut().map(|seen| seen.add_read(age, offset, &data))
         });
         self.note_access(open);

@@ -11,7 +11,7 @@ use foldhash::HashMap;
 
 use super::IDLE;
 
-/// Most that counts of one wait: a longer one was for something else than a round trip.
+/// Most that counts of one file: a longer wait was for something else than a few round trips.
 const DEAREST: Duration = Duration::from_millis(200);
 
 /// Most that is added to [`IDLE`]. It bounds how many files go home at once; a recall may wait behind all of them.
@@ -41,6 +41,13 @@ impl Price {
     /// `None` for thread 0, which stands for all that have no number here.
     pub(super) fn new(thread: u32, waited: Duration) -> Option<Self> {
         (thread != 0).then(|| Self { thread, waited: waited.min(DEAREST) })
+    }
+
+    /// A thread has waited for what is in the file. That would be forgotten with the lease, and waited for again.
+    pub(super) fn add(&mut self, thread: u32, waited: Duration) {
+        if thread == self.thread {
+            self.waited = (self.waited + waited).min(DEAREST);
+        }
     }
 }
 
@@ -140,6 +147,15 @@ mod tests {
             mount.write(1, 0, MS);
         }
         assert_eq!(mount.leases.len(), 1);
+    }
+
+    #[test]
+    fn readings_of_one_file_add_little_and_those_of_other_threads_nothing() {
+        let mut price = Price::new(1, MS).unwrap();
+        [1, 2].into_iter().for_each(|thread| price.add(thread, MS));
+        assert_eq!(price.waited, 2 * MS);
+        (0..1_000).for_each(|_| price.add(1, MS));
+        assert_eq!(price.waited, DEAREST);
     }
 
     #[test]
