@@ -6,12 +6,18 @@
 
 use std::time::{Duration, Instant};
 
+/// How soon an attempt that has failed is made once more, before anybody is told. It fails also because the job has
+/// just ended or its node has died, which is heard a moment later; then there is no second answer.
+const AGAIN: Duration = Duration::from_secs(1);
+
 /// The checkpoints of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoints {
     every: Duration,
     stage: Stage,
     is_held: bool,
+    /// The last attempt has.
+    has_failed: bool,
 }
 
 /// How far the next one is.
@@ -51,7 +57,9 @@ pub enum Action {
     Fetch,
     /// These are the newest now: drop those before.
     Keep,
-    /// Leave those before as they are, and tell why there are no newer ones.
+    /// Leave those before as they are, and note why there are no newer ones, for who looks.
+    Note(String),
+    /// The same, and tell its user: it has failed before.
     Tell(String),
     /// Drop what has come of images that will never be complete.
     GiveUp,
@@ -62,7 +70,12 @@ pub enum Action {
 impl Checkpoints {
     /// The first is made after `every`, and each so long after the end of the one before.
     pub fn begin(every: Duration, now: Instant) -> Self {
-        Self { every, stage: Stage::Waits { until: now + every }, is_held: false }
+        Self {
+            every,
+            stage: Stage::Waits { until: now + every },
+            is_held: false,
+            has_failed: false,
+        }
     }
 
     /// How long after the end of each the next one is made.
@@ -97,7 +110,11 @@ impl Checkpoints {
             }
             (Stage::Freezes, Event::Frozen) => (Stage::Fetches, Action::Fetch),
             (Stage::Freezes, Event::NotFrozen(why)) | (Stage::Fetches, Event::NotKept(why)) => {
-                (waits, Action::Tell(why))
+                if self.has_failed {
+                    (waits, Action::Tell(why))
+                } else {
+                    (Stage::Waits { until: now + self.every.min(AGAIN) }, Action::Note(why))
+                }
             }
             (Stage::Fetches, Event::Kept) => (waits, Action::Keep),
             (Stage::Freezes | Stage::Fetches, Event::HostLost) => (waits, Action::GiveUp),
@@ -105,6 +122,9 @@ impl Checkpoints {
             _ => return None,
         };
         self.stage = stage;
+        if matches!(stage, Stage::Waits { .. }) {
+            self.has_failed = matches!(action, Action::Note(_) | Action::Tell(_));
+        }
         Some(action)
     }
 }
@@ -142,6 +162,30 @@ mod tests {
         let end = due + EVERY * 3;
         assert_eq!(checkpoints.step(Event::Kept, end), Some(Action::Keep));
         assert_eq!(checkpoints.due(), Some(end + EVERY));
+    }
+
+    #[test]
+    fn a_failure_is_told_when_an_attempt_soon_after_it_fails_too() {
+        let mut checkpoints = Checkpoints::begin(EVERY, clock::now());
+        // What comes of the next attempt, and how long it is until the one after it.
+        let mut attempt = |events: &[Event]| {
+            let now = checkpoints.due().unwrap();
+            checkpoints.step(Event::Tick, now);
+            let actions = events.iter().map(|event| checkpoints.step(event.clone(), now));
+            let last = actions.collect::<Vec<_>>().pop().flatten().unwrap();
+            (last, checkpoints.due().unwrap() - now)
+        };
+        let why = || "no room".to_owned();
+        let not_frozen = [Event::NotFrozen(why())];
+        let not_kept = [Event::Frozen, Event::NotKept(why())];
+        let (first, later) = ((Action::Note(why()), AGAIN), (Action::Tell(why()), EVERY));
+        assert_eq!(attempt(&not_frozen), first);
+        assert_eq!(attempt(&not_kept), later);
+        assert_eq!(attempt(&not_frozen), later);
+        assert_eq!(attempt(&[Event::Frozen, Event::Kept]), (Action::Keep, EVERY));
+        assert_eq!(attempt(&not_kept), first);
+        assert_eq!(attempt(&[Event::HostLost]), (Action::GiveUp, EVERY));
+        assert_eq!(attempt(&not_frozen), first);
     }
 
     #[test]
@@ -184,7 +228,7 @@ mod tests {
                             assert!(way == (true, true) && event == Event::Kept);
                             way = (false, false);
                         }
-                        Some(Action::Tell(_) | Action::GiveUp) => {
+                        Some(Action::Note(_) | Action::Tell(_) | Action::GiveUp) => {
                             assert!(way.0);
                             way = (false, false);
                         }

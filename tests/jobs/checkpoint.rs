@@ -1,6 +1,7 @@
 //! Jobs of which images are kept: they go on when their node dies, once, from a state that is no older than the last
 //! image.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Output, Stdio};
 use std::time::Duration;
 
@@ -237,6 +238,25 @@ fn a_job_of_which_there_can_be_no_image_runs_on_and_says_so() {
         let refused = n1.refused(&format!("mfs run --checkpoint={nonsense} -- true"));
         assert!(refused.contains("a whole number from 1 to 4294967295"), "{refused}");
     }
+}
+
+/// The first attempt may have failed because the job has just ended, or its node has.
+#[test]
+fn that_there_is_no_image_is_said_after_a_second_attempt() {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    let line = "exec python3 -c '
+import os, socket, time
+s = socket.create_server((\"0.0.0.0\", 7777))
+open(\"/data/ready\", \"w\").close()
+while not os.path.exists(\"/data/enough\"): time.sleep(0.05)'";
+    let mut job = Kept::begin_as(&cluster, "", "5", line);
+    let mut said = String::new();
+    let error = job.command.stderr.as_mut().expect("it is a pipe");
+    BufReader::new(error).read_line(&mut said).expect("it says something");
+    assert!(said.contains("no new image of job n1.1, which runs on"), "{said}");
+    assert!(n1.daemon_figures()["mfs_jobs_checkpoints_failed_total"].as_u64() >= Some(2));
+    assert_eq!(job.end().status.code(), Some(0));
 }
 
 /// Nobody is brought back to be killed.

@@ -231,6 +231,7 @@ impl Carried {
             Some(Action::Freeze) => self.freeze_for_checkpoint().await,
             Some(Action::Fetch) => self.fetch_checkpoint(),
             Some(Action::Keep) => self.keep_checkpoint(),
+            Some(Action::Note(why)) => self.note_no_checkpoint(why),
             Some(Action::Tell(why)) => self.tell_of_no_checkpoint(why).await?,
             Some(Action::GiveUp) => keeping.fetches = JoinSet::new(),
             None => {}
@@ -327,25 +328,27 @@ impl Carried {
         self.record();
     }
 
-    /// Its user is told once, who looks finds it as long as it is so.
+    /// Who looks finds it as long as it is so.
+    fn note_no_checkpoint(&mut self, why: String) {
+        m::JOBS_CHECKPOINTS_FAILED.add_one();
+        tracing::debug!("job {} has no new image: {why}", self.id());
+        self.running.change(|job| {
+            if let Some(known) = &mut job.checkpoint {
+                known.failure = Some(why);
+            }
+        });
+    }
+
+    /// Its user is told once.
     async fn tell_of_no_checkpoint(&mut self, why: String) -> Option<()> {
         let Some(keeping) = &mut self.keeping else { return Some(()) };
-        m::JOBS_CHECKPOINTS_FAILED.add_one();
         let every = keeping.checkpoints.every().as_secs();
         let sentence = format!(
             "there is no new image of job {}, which runs on: {why}; it is tried again every {every} s",
             keeping.id
         );
         let is_first = !std::mem::replace(&mut keeping.has_warned, true);
-        self.running.change(|job| {
-            if let Some(known) = &mut job.checkpoint {
-                known.failure = Some(why);
-            }
-        });
-        if !is_first {
-            tracing::debug!("{sentence}");
-            return Some(());
-        }
-        self.notify(sentence).await
+        self.note_no_checkpoint(why);
+        if is_first { self.notify(sentence).await } else { Some(()) }
     }
 }

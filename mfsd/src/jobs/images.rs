@@ -21,6 +21,8 @@ use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 
+use crate::cluster::dial;
+
 /// Most bytes of a piece.
 const PIECE: usize = 1 << 20;
 
@@ -198,7 +200,7 @@ impl Images {
         // Of this image: how many more bytes it may have.
         let mut left = 0;
         while let Some(piece) = pieces.next().await {
-            match piece?.kind {
+            match piece.map_err(dial::plain)?.kind {
                 Some(Kind::Name(name)) => {
                     ensure!(is_image(&name), "{name:?} is no name of an image");
                     files += 1;
