@@ -452,6 +452,21 @@ def spool(directory, inputs):
     yield "list 2,000 files and remove the first", growth.each(lambda _: os.unlink(min(os.listdir())), range(50))
 
 
+def inbox(directory, inputs):
+    """Who looks for what is new in a large directory."""
+    if not os.listdir(directory):
+        run(f"{inputs}/loops create {directory} 12000 0 16 600", 600)
+
+    def add_and_list(_):
+        os.close(tempfile.mkstemp(dir=directory)[0])
+        os.listdir(directory)
+
+    for command in ["ls -U", "ls -l"]:
+        cool(directory)
+        yield f"{command} of 12,000 files, client cold", timed(f"{command} {directory} >/dev/null")
+    yield "add a file and list all", growth.each(add_and_list, range(20))
+
+
 def database(directory, _inputs):
     """sqlite opens its file for writing whatever it is asked. Each row has a connection of its own."""
     def asked(statements, name="large.db"):
@@ -807,7 +822,7 @@ def mounts(directory, _inputs):
 
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
-    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
+    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,

@@ -1,4 +1,4 @@
-//! Many locks and threads on one file or directory: what they cost stays bounded, and nothing is lost.
+//! Many locks, threads and names on one file or directory: what they cost stays bounded, and nothing is lost.
 
 use libc::O_RDWR;
 
@@ -11,7 +11,8 @@ cases! {
         a_lock_that_is_split_into_thousands_still_excludes,
         ranges_side_by_side_are_one_lock,
         a_lock_is_handed_on_among_hundreds,
-        threads_that_look_into_a_directory_wait_for_one_listing;
+        threads_that_look_into_a_directory_wait_for_one_listing,
+        a_large_directory_with_a_new_name_is_listed_anew_once;
 }
 
 /// What its home would not take is refused at once, not lost when that is told.
@@ -61,4 +62,15 @@ fn threads_that_look_into_a_directory_wait_for_one_listing(two: &Two<'_>) {
         for first in range(3): threading.Thread(target=look, args=[first]).start()";
     let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -I -c \"{program}\""))));
     assert!(sent["ReadDir"] == 1 && sent["Lookup"] < 64, "{sent:?}");
+}
+
+/// The kernel knows its files, so it is given `.` and `..` alone at first.
+fn a_large_directory_with_a_new_name_is_listed_anew_once(two: &Two<'_>) {
+    let (home, directory) = two.home();
+    home.run(&format!("cd {} && seq 2500 | xargs touch", directory.display()));
+    let quiet = Quiet::mount(two);
+    quiet.run("ls -l >/dev/null");
+    let line = ": >new && ls -U | sort -u | wc -l";
+    let sent = quiet.sent_by(|| assert_eq!(quiet.run(line), "2501"));
+    assert_eq!(sent.get("ReadDir"), Some(&3), "{sent:?}");
 }

@@ -15,6 +15,7 @@ cases! {
         a_rename_changes_the_listing_at_once,
         a_rewound_stream_shows_the_directory_anew,
         nothing_of_a_half_read_stream_comes_back_after_it_was_rewound,
+        a_stream_that_has_shown_the_dots_alone_is_rewound_like_any,
         a_rewound_stream_shows_what_its_reader_has_removed,
         names_that_stay_are_listed_once_while_others_come_and_go,
         a_directory_that_is_removed_while_it_is_read_ends,
@@ -85,6 +86,17 @@ fn nothing_of_a_half_read_stream_comes_back_after_it_was_rewound(two: &Two<'_>) 
     let rest = two.b.entries(stream).unwrap();
     two.b.seek(stream, position, SEEK_SET).unwrap();
     assert_eq!(two.b.entries(stream).unwrap(), rest);
+}
+
+fn a_stream_that_has_shown_the_dots_alone_is_rewound_like_any(two: &Two<'_>) {
+    two.maker().shell("mkdir d && : >d/one");
+    two.b.sees(Ok(0), |b| b.size("d/one"));
+    let stream = two.b.open("d", O_RDONLY | O_DIRECTORY).unwrap();
+    // Two entries.
+    assert_eq!(two.b.some_entries(stream, 48).unwrap().len(), 2);
+    two.b.put("d/two", b"").unwrap();
+    two.b.seek(stream, 0, SEEK_SET).unwrap();
+    assert_eq!(two.b.entries(stream).unwrap().len(), 2);
 }
 
 fn a_rewound_stream_shows_what_its_reader_has_removed(two: &Two<'_>) {

@@ -106,8 +106,7 @@ impl MountedFs {
                     if from == 0 && matches!(open.backing, Backing::Remote(_)) {
                         self.cache.node(open.node).note_miss(since_boot(), open.home);
                     }
-                    self.fetch(open, asker, from, &mut listed).await?;
-                    self.fetch_next(&handle, asker, &mut listed);
+                    self.fetch((&handle, open), asker, from, &mut listed).await?;
                     self.go_on(open, asker, &mut listed, from, &mut page);
                 }
                 self.end_keeping(ino, keeping, Some(&listed));
@@ -140,7 +139,11 @@ impl MountedFs {
         from: u64,
         page: &mut Page,
     ) -> bool {
-        let is_known = |fetched: &mut Fetched| fetched.following(from).map(|rest| page.add(rest));
+        let is_known = |fetched: &mut Fetched| {
+            // Who was given `.` and `..` alone (`attributed`) goes on from the beginning; he has not gone back to it.
+            fetched.is_fresh |= from == 0 && fetched.after == 0 && page.entries.is_empty();
+            fetched.following(from).map(|rest| page.add(rest))
+        };
         if listed.fetched.as_mut().and_then(is_known).is_some() {
             return true;
         }
@@ -224,16 +227,23 @@ impl MountedFs {
         (stamp, answer)
     }
 
-    /// Has the home look at what follows while the kernel is given what has come.
-    fn fetch_next(self: &Arc<Self>, handle: &Arc<Handle>, asker: Asker, listed: &mut Listed) {
-        let last = listed.fetched.as_ref().filter(|fetched| !fetched.end).and_then(Fetched::last);
+    /// Has the home look at what follows while what has come is taken in, and given to the kernel.
+    fn fetch_next(
+        self: &Arc<Self>,
+        handle: &Arc<Handle>,
+        asker: Asker,
+        (_, came): &Stretch,
+        listed: &mut Listed,
+    ) {
+        let going_on = came.result.as_ref().ok().filter(|listing| !listing.end);
+        let last = going_on.and_then(|listing| Some(listing.entries.last()?.cookie));
         let is_remote =
             handle.as_open().is_some_and(|open| matches!(open.backing, Backing::Remote(_)));
         let Some(after) = last.filter(|_| is_remote) else { return };
         let (sender, answer) = oneshot::channel();
         listed.coming = Some(Coming { after, answer });
         let (fs, handle, detail) = (Arc::clone(self), Arc::clone(handle), listed.detail);
-        tokio::spawn(async move {
+        let asking = async move {
             if let Some(open) = handle.as_open()
                 && let Ok(stretch) = fs.ask_for(open, asker, after, detail).await
                 && stretch.1.result.is_ok()
@@ -241,13 +251,15 @@ impl MountedFs {
             {
                 let _ = sender.send(stretch); // nobody reads on
             }
-        });
+        };
+        // The request leaves before this thread is busy with the other.
+        eager::at_once(|| eager::spawn(asking));
     }
 
     /// Fetches the stretch of a directory after this cookie.
     async fn fetch(
-        &self,
-        open: &OpenFile,
+        self: &Arc<Self>,
+        (handle, open): (&Arc<Handle>, &OpenFile),
         asker: Asker,
         after: u64,
         listed: &mut Listed,
@@ -268,12 +280,14 @@ impl MountedFs {
             Some(stretch) => stretch,
             None => self.ask_for(open, asker, after, listed.detail).await?,
         };
+        self.fetch_next(handle, asker, &stretch, listed);
         if listed.detail == Detail::Names
             && let Ok(listing) = &stretch.1.result
             && !cache.describes_most(open.home, &listing.entries)
         {
-            listed.detail = Detail::Attributes;
+            (listed.detail, listed.coming) = (Detail::Attributes, None);
             stretch = self.ask_for(open, asker, after, listed.detail).await?;
+            self.fetch_next(handle, asker, &stretch, listed);
         }
         self.take_in(open, asker, (after, stretch), listed).await?;
         if let Some(part) = listed.fetched.as_ref().filter(|fetched| after != 0 || !fetched.end)
