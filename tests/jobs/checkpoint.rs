@@ -245,8 +245,10 @@ fn a_job_of_which_there_can_be_no_image_runs_on_and_says_so() {
 fn that_there_is_no_image_is_said_after_a_second_attempt() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
+    // If nothing is said the alarm ends the job, and with it the wait.
     let line = "exec python3 -c '
-import os, socket, time
+import os, signal, socket, time
+signal.alarm(90)
 s = socket.create_server((\"0.0.0.0\", 7777))
 open(\"/data/ready\", \"w\").close()
 while not os.path.exists(\"/data/enough\"): time.sleep(0.05)'";
