@@ -467,6 +467,45 @@ def inbox(directory, inputs):
     yield "add a file and list all", growth.each(add_and_list, range(20))
 
 
+def ranks(directory, _inputs, processes=96, libraries=60):
+    """The processes of a parallel program each map the same libraries, and keep them."""
+    names = [f"{directory}/{name}" for name in growth.names(libraries)]
+    def rank(ready, going):
+        kept = []
+        for name in names:
+            with open(name, "rb", buffering=0) as file:
+                file.read(832)
+                kept.append(mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE, mmap.PROT_READ))
+            kept[-1][::50_000]
+        os.close(ready)
+        os.read(going, 1)
+
+    def start():
+        ready, going, children = os.pipe(), os.pipe(), []
+        for _ in range(processes):
+            if not (child := os.fork()):
+                os.close(going[1])
+                rank(ready[1], going[0])
+                os._exit(0)
+            children.append(child)
+        os.close(ready[1])
+        os.read(ready[0], 1)
+        return children, [going[1], going[0], ready[0]]
+
+    def end(children, pipes):
+        growth.each(os.close, pipes)
+        assert not any([os.waitpid(child, 0)[1] for child in children])
+
+    for name in names:
+        Path(name).write_bytes(bytes(300_000))
+    cool(directory)
+    yield f"{processes} processes map {libraries} libraries and end, client cold", growth.each(lambda _: end(*start()), [0])
+    yield "the same again", growth.each(lambda _: end(*start()), [0])
+    running = start()
+    yield "remove one of the libraries under them", growth.each(os.unlink, names)
+    end(*running)
+
+
 def database(directory, _inputs):
     """sqlite opens its file for writing whatever it is asked. Each row has a connection of its own."""
     def asked(statements, name="large.db"):
@@ -822,7 +861,7 @@ def mounts(directory, _inputs):
 
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
-    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
+    "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
     "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,

@@ -41,6 +41,7 @@ mod overtaking;
 mod power_cut;
 mod preloads;
 mod programs;
+mod ranks;
 mod recalls;
 mod remembered;
 mod requests;

@@ -40,7 +40,7 @@ cases! {
         a_second_backup_sends_no_message,
         a_second_git_status_sends_no_message,
         a_second_run_of_a_program_sends_no_message,
-        what_is_open_very_often_its_home_knows,
+        what_is_open_in_very_many_ways_its_home_knows,
         a_second_readlink_sends_no_message,
         a_second_getfattr_sends_no_message,
         own_files_are_forgotten_only_if_reading_changes_their_time,
@@ -520,12 +520,12 @@ fn a_second_git_status_sends_no_message(two: &Two<'_>) {
     Quiet::mount(two).silent_again("git --no-optional-locks status --porcelain");
 }
 
-/// Who wants to write it waits until its home knows of all opens.
-fn what_is_open_very_often_its_home_knows(two: &Two<'_>) {
+/// Who wants to write it waits until its home knows of all opens that are not alike.
+fn what_is_open_in_very_many_ways_its_home_knows(two: &Two<'_>) {
     two.given("f", b"text");
     let quiet = Quiet::mount(two);
     quiet.run("cat f");
-    let program = "opens = [open('f') for _ in range(300)]";
+    let program = "import os; opens = [os.setegid(group) or open('f') for group in range(300)]";
     let sent = quiet.sent_by(|| drop(quiet.run(&format!("python3 -c \"{program}\""))));
     let opens = sent.get("Open").copied().unwrap_or(0);
     assert!((1..=60).contains(&opens), "{opens} of 300 opens were a message");

@@ -1,6 +1,6 @@
 //! What the kernel holds open: `fh` and the open file or directory behind it.
 //!
-//! Lock order: `HandleMap::inner` is a leaf.
+//! Lock order: `HandleMap::inner` before `share::Common::users`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,8 +18,12 @@ use tokio::sync::oneshot;
 use super::cache::Collecting;
 use super::lockers::Lockers;
 pub use super::open_file::{OpenFile, OpenedHere, Opener};
+use super::pages::Key;
+use super::share::ShareId;
+use super::untold::Untold;
 
-/// Most opens of one file that its home does not know: who wants to write it waits until all are told to it.
+/// Most opens of one file that its home does not know: who wants to write it waits until all are told to it. Those that are one
+/// there count once.
 const MOST_HERE: usize = 256;
 
 /// Most such opens of one node: after a restart it is told of all of them, and what it may hold open is bounded.
@@ -114,11 +118,18 @@ struct Inner {
     /// How many opens of a file are on their way out.
     leaving: HashMap<InodeNo, usize>,
     /// The opens that began here alone, by home and number there.
-    here: HashMap<(NodeId, InodeNo), Vec<Fh>>,
-    /// How many those are of each node.
+    here: HashMap<Key, Vec<Alike>>,
+    /// How many those are for each node.
     here_of_node: HashMap<NodeId, usize>,
     /// Who may hold byte-range locks on a file: nobody else's close concerns its home.
     lockers: HashMap<InodeNo, Lockers>,
+}
+
+/// Opens that are one at their home; at least one.
+#[derive(Debug)]
+struct Alike {
+    id: ShareId,
+    opens: Vec<Fh>,
 }
 
 /// An open that the kernel has released and that its home may not know of yet. Until this is dropped, its
@@ -127,6 +138,44 @@ struct Inner {
 pub struct Leaving {
     map: Arc<HandleMap>,
     handle: Arc<Handle>,
+}
+
+// === impl Inner ===
+
+impl Inner {
+    fn add_here(&mut self, key: Key, id: ShareId, fh: Fh) {
+        let all = self.here.entry(key).or_default();
+        if let Some(alike) = all.iter_mut().rfind(|alike| alike.id == id) {
+            return alike.opens.push(fh);
+        }
+        all.push(Alike { id, opens: vec![fh] });
+        *self.here_of_node.entry(key.0).or_default() += 1;
+    }
+
+    fn remove_here(&mut self, key: Key, id: ShareId, fh: Fh) {
+        let Some(all) = self.here.get_mut(&key) else { return };
+        let is_over = |alike: &mut Alike| {
+            if alike.id == id {
+                alike.opens.retain(|other| *other != fh);
+            }
+            alike.opens.is_empty()
+        };
+        let over = all.extract_if(.., is_over).count();
+        if all.is_empty() {
+            self.here.remove(&key);
+        }
+        self.here_of_node.entry(key.0).and_modify(|count| *count -= over);
+    }
+
+    fn members<'a>(&'a self, alike: &'a Alike) -> impl Iterator<Item = &'a Arc<Handle>> {
+        alike.opens.iter().filter_map(|fh| Some(&self.handles.get(fh)?.0))
+    }
+
+    /// One of them that their home does not know.
+    fn untold<'a>(&'a self, alike: &'a Alike) -> Option<&'a Arc<Handle>> {
+        let is_told = self.members(alike).next()?.as_open()?.as_here()?.untold.is_told_for_all();
+        if is_told { None } else { self.members(alike).find(|handle| !handle.is_at_home()) }
+    }
 }
 
 // === impl HandleMap ===
@@ -149,9 +198,8 @@ impl HandleMap {
         let mut inner = self.inner.lock();
         if let Handle::Open(open) = &handle {
             inner.by_ino.entry(open.ino).or_default().push(fh);
-            if matches!(open.opener, Opener::Here(_)) {
-                inner.here.entry((open.node, open.home)).or_default().push(fh);
-                *inner.here_of_node.entry(open.node).or_default() += 1;
+            if let Some(here) = open.as_here() {
+                inner.add_here((open.node, open.home), here.untold.id(), fh);
             }
         }
         inner.handles.insert(fh, (Arc::new(handle), MOUNT_OPENS.hold()));
@@ -179,16 +227,9 @@ impl HandleMap {
             *inner.leaving.entry(open.ino).or_default() += 1;
         }
         if let Handle::Open(open) = &*handle
-            && let Opener::Here(_) = &open.opener
-            && let Some(here) = inner.here.get_mut(&(open.node, open.home))
+            && let Some(here) = open.as_here()
         {
-            here.retain(|other| *other != fh);
-            if here.is_empty() {
-                inner.here.remove(&(open.node, open.home));
-            }
-            if let Some(count) = inner.here_of_node.get_mut(&open.node) {
-                *count -= 1;
-            }
+            inner.remove_here((open.node, open.home), here.untold.id(), fh);
         }
         Some(Leaving { map: self.clone(), handle })
     }
@@ -255,18 +296,28 @@ impl HandleMap {
         })
     }
 
-    /// The opens of a file, or of all of a node, that the home does not know.
+    /// The opens of a file, or of all of a node, that the home does not know: one of those that are one there.
     pub fn here(&self, node: NodeId, file: Option<InodeNo>) -> Vec<Arc<Handle>> {
         let inner = self.inner.lock();
-        let numbers: Vec<Fh> = match file {
-            Some(home) => inner.here.get(&(node, home)).cloned().unwrap_or_default(),
+        let untold = |alike| inner.untold(alike).cloned();
+        match file {
+            Some(home) => {
+                inner.here.get(&(node, home)).into_iter().flatten().filter_map(untold).collect()
+            }
             None => {
                 let of_node = inner.here.iter().filter(|((home, _), _)| *home == node);
-                of_node.flat_map(|(_, opens)| opens.iter().copied()).collect()
+                of_node.flat_map(|(_, all)| all).filter_map(untold).collect()
             }
-        };
-        let open = |fh: &Fh| inner.handles.get(fh).map(|(handle, _)| Arc::clone(handle));
-        numbers.iter().filter_map(open).filter(|handle| !handle.is_at_home()).collect()
+        }
+    }
+
+    /// Makes an open that is about to be taken in one with others of its file, if there are any like it.
+    pub(super) fn join(&self, key: Key, new: &OpenedHere) -> Option<Untold> {
+        let inner = self.inner.lock();
+        inner.here.get(&key)?.iter().rev().find_map(|alike| {
+            let other = inner.members(alike).next()?.as_open()?.as_here()?;
+            other.is_like(new).then(|| other.untold.join())?
+        })
     }
 
     /// Whether any of those is not of a directory.
@@ -352,7 +403,7 @@ impl Leaving {
     pub fn end(&self) -> bool {
         match self.as_open().map(|open| &open.opener) {
             Some(Opener::AtHome(_, home)) => home.end(),
-            Some(Opener::Here(here)) => here.told.end(),
+            Some(Opener::Here(here)) => here.untold.end(),
             None => false,
         }
     }

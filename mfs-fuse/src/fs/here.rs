@@ -2,7 +2,7 @@
 //! before anything happens that such an open would have to be known for.
 //!
 //! When the home wants that promise back, each of these opens is told to it first. So a file that is removed
-//! then stays there as long as it is open, and one whose mode changes is open as it was.
+//! then stays there as long as it is open, and one whose mode changes is open as it was. Those that are alike are told as one (`untold`).
 
 use std::sync::Arc;
 
@@ -25,6 +25,7 @@ use super::known::{Ask, counted};
 use super::pages::Key;
 use super::process::Asker;
 use super::rights::{is_allowed, is_entitled, plain_caller};
+use super::untold::Need;
 use super::{MountedFs, Place, Request};
 
 /// Of how many opens a home is told at a time.
@@ -221,9 +222,14 @@ impl MountedFs {
         &self,
         (node, home): (NodeId, InodeNo),
         ino: InodeNo,
-        here: OpenedHere,
+        mut here: OpenedHere,
     ) -> Option<(Fh, Keeps)> {
         let backing = self.nodes.backing_of(node, &here.file).ok()?;
+        if matches!(backing, Backing::Remote(_))
+            && let Some(joined) = self.handles.join((node, home), &here)
+        {
+            here.untold = joined;
+        }
         // Its attributes are known, which is looked at again when it is numbered; so nobody need look at how
         // long it is now, and this thread, one that reads requests, could not have it done.
         let follow = || Following::begin(&self.cache, (node, home), ino);
@@ -348,11 +354,11 @@ async fn bring_all(handles: Vec<Arc<Handle>>) {
     }
 }
 
-/// Tells a home of an open. If it does not want it any more, who uses it is told so.
+/// Tells a home of an open, and so of those that are one with it. If it does not want it any more, who uses it is told so.
 async fn bring(handle: &Handle) {
     let Some(open) = handle.as_open() else { return };
     let nobody = Asker::on_behalf_of(open.caller());
-    if let Err(error) = open.bring_home(nobody).await {
+    if let Err(error) = open.tell_home(nobody, Need::All).await {
         tracing::debug!(%error, node = %open.node.short(), "an open is not known at its home");
     }
 }

@@ -3,49 +3,28 @@
 //! What is written may be kept back while a file is open at its home once (`write_behind`). Threads and processes that
 //! write a file together open it each for itself. So who would be let open it as another was uses what that one has open
 //! (`write_opens`).
-//!
-//! Locks belong to an open, and go with it. Who wants one is alone with what he has open, or opens the file once more.
-//!
-//! Lock order: `Shared::users` is a leaf.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use mfs::sync::Mutex;
 use mfs::types::op;
 use mfs::types::{Access, Caller, Errno, FileKind, OpenFlags, OpenId};
 
 use super::MountedFs;
 use super::handle_map::{Fh, Handle, OpenFile};
 use super::process::Asker;
-use super::told::Told;
+use super::share::Share;
 use super::write_behind::Used;
 
 /// An open's part in what its file's home has open.
 #[derive(Debug)]
-pub struct HomeOpen {
-    shared: Arc<Shared>,
-    /// Of an open that is over: whether it was the last.
-    was_last: OnceLock<bool>,
-    /// Of an open that has locked the file, or may have: whether nobody else uses what its home has open, nor will.
-    is_alone: OnceLock<bool>,
-    /// What it has open for itself else.
-    apart: Told,
-}
+pub struct HomeOpen(Share<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     number: OpenId,
     /// How it was opened, with the proof of that, if others may be let use it.
     admission: Option<op::Open>,
-    users: Mutex<Users>,
     used: Used,
-}
-
-#[derive(Debug)]
-struct Users {
-    count: usize,
-    /// The one that there is has locked the file, or may: no others come.
-    is_closed: bool,
 }
 
 // === impl HomeOpen ===
@@ -77,38 +56,32 @@ impl HomeOpen {
     }
 
     fn new(number: OpenId, admission: Option<op::Open>) -> Self {
-        let users = Mutex::new(Users { count: 1, is_closed: false });
-        Self::of(Arc::new(Shared { number, admission, users, used: Used::default() }))
-    }
-
-    fn of(shared: Arc<Shared>) -> Self {
-        let (was_last, is_alone) = (OnceLock::new(), OnceLock::new());
-        Self { shared, was_last, is_alone, apart: Told::default() }
+        Self(Share::new(Shared { number, admission, used: Used::default() }))
     }
 
     /// By which number the home knows it.
     pub fn number(&self) -> OpenId {
-        self.shared.number
+        self.0.common().number
     }
 
     /// What it has open for itself beside that, to lock the file.
     pub fn apart(&self) -> Option<OpenId> {
-        self.apart.number()
+        self.0.apart.number()
     }
 
     /// What it was used for since it was closed by one of those who do.
     pub fn used(&self) -> &Used {
-        &self.shared.used
+        &self.0.common().used
     }
 
     /// Whether others use it, too.
     pub fn is_used_by_others(&self) -> bool {
-        self.shared.users.lock().count > 1
+        self.0.is_used_by_others()
     }
 
     /// Whether both use the same.
     pub fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.shared, &other.shared)
+        self.0.id() == other.0.id()
     }
 
     /// Whether two opens do.
@@ -120,56 +93,43 @@ impl HomeOpen {
 
     /// Whether nobody else uses it, nor will: found out when it is asked first, by who is about to lock the file.
     pub fn is_alone(&self) -> bool {
-        *self.is_alone.get_or_init(|| {
-            let mut users = self.shared.users.lock();
-            users.is_closed |= users.count == 1;
-            users.is_closed
-        })
+        self.0.is_alone()
     }
 
     /// Whether others may be let use it. Then its home has it open without any flag.
     pub(super) fn is_plain(&self) -> bool {
-        self.shared.admission.is_some()
+        self.0.common().admission.is_some()
     }
 
     /// Lets one more open for writing use it, if it was admitted for that much.
     pub(super) fn share(&self, access: Access) -> Option<Self> {
-        self.shared.admission.as_ref().filter(|first| first.access.reads() || !access.reads())?;
-        let mut users = self.shared.users.lock();
-        if users.is_closed || users.count == 0 {
-            return None;
-        }
-        users.count += 1;
-        drop(users);
-        Some(Self::of(Arc::clone(&self.shared)))
+        self.0
+            .common()
+            .admission
+            .as_ref()
+            .filter(|first| first.access.reads() || !access.reads())?;
+        self.0.join().map(Self)
     }
 
     /// The open is over. Whether its home is to be told: nobody uses what it has open any more, or that was for this one.
     #[must_use = "the home may have to be told"]
     pub(super) fn end(&self) -> bool {
-        let was_last = self.was_last.get_or_init(|| {
-            let mut users = self.shared.users.lock();
-            users.count -= 1;
-            users.count == 0
-        });
-        self.apart.end() | was_last
+        self.0.end()
     }
 
     /// Of an open that is over: whether nobody uses what its home has open.
     pub(super) fn was_last(&self) -> bool {
-        self.was_last.get() == Some(&true)
+        self.0.was_last()
     }
 
     /// What its home is to close, now that it is over.
     pub(super) async fn left(&self) -> Vec<OpenId> {
-        let shared = self.was_last().then(|| self.number());
-        let apart = if self.apart.end() { self.apart.known().await } else { None };
-        apart.into_iter().chain(shared).collect()
+        self.0.left(Some(self.number())).await
     }
 
     /// The number of an open that is nobody else's, to lock the file.
     pub(super) async fn alone(&self, open: &OpenFile, asker: Asker) -> Result<OpenId, Errno> {
-        let admission = match &self.shared.admission {
+        let admission = match &self.0.common().admission {
             Some(admission) if !self.is_alone() => admission,
             _ => return Ok(self.number()),
         };
@@ -179,7 +139,7 @@ impl HomeOpen {
             open.backing.call(&open.origin(asker), again).await?;
             Ok(number)
         };
-        self.apart.tell(telling).await
+        self.0.apart.tell(telling).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! `OpenFile`: an open file or directory of a node, and whether its home knows of it.
 //!
 //! A directory whose names are all remembered is opened here alone, as is a file that may be; its home is told
-//! when something is wanted of the open that only the home can do (`told`).
+//! when something is wanted of the open that only the home can do (`untold`).
 //!
 //! Lock order: `OpenFile::listing` is held across the one request that fills it, since a directory is read by one reader at a
 //! time.
@@ -21,12 +21,12 @@ use super::backing::{Backing, Origin};
 use super::cache::Proven;
 use super::growing::Following;
 use super::handle_map::{Fh, Listed};
-use super::home_open::HomeOpen;
+use super::home_open::{HomeOpen, is_same_user};
 use super::pages::Kept;
 use super::process::Asker;
 use super::rights::plain_caller;
-use super::told::Told;
 use super::traffic::UserJob;
+use super::untold::{Need, Untold};
 
 /// An open file or directory of a node.
 ///
@@ -106,7 +106,7 @@ pub struct OpenedHere {
     caller: OnceLock<Caller>,
     /// In its place until then: the mode has let him open it without groups and privileges.
     plain: Caller,
-    pub(super) told: Told,
+    pub(super) untold: Untold,
 }
 
 // === impl OpenedHere ===
@@ -114,8 +114,8 @@ pub struct OpenedHere {
 impl OpenedHere {
     /// Opened just now.
     pub fn new(file: FileId, asker: Asker, attr: Option<Attr>) -> Self {
-        let (caller, plain, told) = (OnceLock::new(), plain_caller(asker), Told::default());
-        Self { file, asker, attr, keeps_atime: false, proven: None, caller, plain, told }
+        let (caller, plain, untold) = (OnceLock::new(), plain_caller(asker), Untold::default());
+        Self { file, asker, attr, keeps_atime: false, proven: None, caller, plain, untold }
     }
 
     /// The same for this caller, who need not be asked for.
@@ -133,6 +133,14 @@ impl OpenedHere {
     /// Whether it is a directory.
     pub fn is_directory(&self) -> bool {
         self.attr.as_ref().is_none_or(|attr| attr.kind == FileKind::Directory)
+    }
+
+    /// Whether its home would be asked to open both in the same way: files alone, since a directory has a position there.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let (Some(mine), Some(theirs)) = (&self.proven, &other.proven) else { return false };
+        let callers = self.caller.get().zip(other.caller.get());
+        (&self.file, mine.flags) == (&other.file, theirs.flags)
+            && callers.is_some_and(|(one, other)| is_same_user(one, other))
     }
 
     /// How its home is asked to open it. A file, in any case: while the lease is held that it was opened under,
@@ -235,6 +243,14 @@ impl OpenFile {
         matches!(&self.opener, Opener::Here(here) if here.is_directory())
     }
 
+    /// What is known of it, if it was opened here alone.
+    pub fn as_here(&self) -> Option<&OpenedHere> {
+        match &self.opener {
+            Opener::AtHome(..) => None,
+            Opener::Here(here) => Some(here),
+        }
+    }
+
     /// Whether it is a program that was started without a message.
     pub fn is_run_here(&self) -> bool {
         let Opener::Here(here) = &self.opener else { return false };
@@ -243,17 +259,14 @@ impl OpenFile {
 
     /// Whether its home knows of the open.
     pub fn is_at_home(&self) -> bool {
-        match &self.opener {
-            Opener::AtHome(..) => true,
-            Opener::Here(here) => here.told.number().is_some(),
-        }
+        self.number().is_some()
     }
 
     /// By which number its home knows it, if it does.
     pub fn number(&self) -> Option<OpenId> {
         match &self.opener {
             Opener::AtHome(_, home) => Some(home.number()),
-            Opener::Here(here) => here.told.number(),
+            Opener::Here(here) => here.untold.numbers().next(),
         }
     }
 
@@ -270,8 +283,11 @@ impl OpenFile {
         self.lost.get().map_or(Ok(()), |errno| Err(*errno))?;
         let Backing::Remote(remote) = &self.backing else { return Ok(()) };
         // Its locks may be on another open of the home than the one that it reads and writes through.
-        let apart = self.home_open().and_then(HomeOpen::apart);
-        self.number().into_iter().chain(apart).try_for_each(|open| remote.check(open))
+        let other = match &self.opener {
+            Opener::AtHome(_, home) => home.apart(),
+            Opener::Here(here) => here.untold.numbers().nth(1),
+        };
+        self.number().into_iter().chain(other).try_for_each(|open| remote.check(open))
     }
 
     /// Makes sure that its home knows of the open, and says by which number.
@@ -280,11 +296,16 @@ impl OpenFile {
     /// That of [`Self::check`]; those of opening; ENOENT for a directory that was removed, as reading it says on one machine.
     pub async fn bring_home(&self, asker: Asker) -> Result<OpenId, Errno> {
         self.check()?;
+        self.tell_home(asker, Need::Any).await
+    }
+
+    /// The same for who has looked whether it can be used still, or need not.
+    pub(super) async fn tell_home(&self, asker: Asker, need: Need) -> Result<OpenId, Errno> {
         let here = match &self.opener {
             Opener::AtHome(_, home) => return Ok(home.number()),
             Opener::Here(here) => here,
         };
-        let telling = here.told.tell(async || {
+        let telling = here.untold.tell(need, async || {
             let number = self.backing.new_open();
             self.backing.call(&self.origin(asker), here.telling(number)).await?;
             Ok(number)
@@ -299,7 +320,7 @@ impl OpenFile {
     pub async fn left_at_home(&self) -> Vec<OpenId> {
         match &self.opener {
             Opener::AtHome(_, home) => home.left().await,
-            Opener::Here(here) => here.told.known().await.into_iter().collect(),
+            Opener::Here(here) => here.untold.left().await,
         }
     }
 
@@ -308,12 +329,10 @@ impl OpenFile {
     /// # Errors
     /// The same.
     pub async fn bring_home_alone(&self, asker: Asker) -> Result<OpenId, Errno> {
+        self.check()?;
         match &self.opener {
-            Opener::AtHome(_, home) => {
-                self.check()?;
-                home.alone(self, asker).await
-            }
-            Opener::Here(_) => self.bring_home(asker).await,
+            Opener::AtHome(_, home) => home.alone(self, asker).await,
+            Opener::Here(_) => self.tell_home(asker, Need::Own).await,
         }
     }
 

@@ -12,6 +12,7 @@ use super::MountedFs;
 use super::backing::Backing;
 use super::handle_map::{Fh, OpenFile, Opener};
 use super::process::Asker;
+use super::untold::Need;
 use super::write_back::is_away;
 use super::write_behind::unless_killed;
 
@@ -33,7 +34,9 @@ impl MountedFs {
             sync(open, asker, op::SyncDir { file, data_only }).await?;
             return self.conflicts.tell(fh, (open.node, open.home));
         }
-        let number = open.bring_home(asker).await?;
+        // The home's kernel tells of an error once for each open. Writers that share one hear of it below.
+        open.check()?;
+        let number = open.tell_home(asker, Need::Own).await?;
         let is_soon = open.home_open().is_some_and(|home| home.used().is_soon_synced());
         if !(is_soon && self.write_kept_for(asker, (open.node, open.home), Some(data_only)).await?)
         {
