@@ -86,8 +86,6 @@ pub struct Fetched {
     pub entries: Arc<Vec<DirEntry>>,
     /// Nothing follows.
     pub end: bool,
-    /// Nothing of it was given to the kernel.
-    pub is_fresh: bool,
     /// Where the page begins that the kernel was offered last: it is likely to go on within that.
     pub next: usize,
 }

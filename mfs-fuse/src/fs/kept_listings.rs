@@ -145,7 +145,7 @@ impl MountedFs {
             self.cache.pages.drop_listing(ino); // nobody reads it, so no page is locked
         } else if matches!(directory.kept, Kept::Listing(..)) {
             // Its pages may go half way: the rest is of the same listing then.
-            let all = |entries| Fetched { after: 0, entries, end: true, is_fresh: false, next: 0 };
+            let all = |entries| Fetched { after: 0, entries, end: true, next: 0 };
             listed.fetched = now.listing.map(all);
         }
         Some(())

@@ -333,6 +333,7 @@ impl MountedFs {
         let open = handle.as_open()?;
         let (mut page, from) = self.begin_page(ino, offset);
         let mut listed = open.listing.try_lock().ok()?;
+        listed.turn_to(offset);
         let (from, keeping) = (from?, self.begin_keeping(ino, fh, offset));
         let is_known = self.go_on(open, asker, &mut listed, from, &mut page);
         self.end_keeping(ino, keeping, is_known.then_some(&listed));

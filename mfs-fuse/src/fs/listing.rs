@@ -92,6 +92,7 @@ impl MountedFs {
             Handle::Synthetic(entries) => page.add_synthetic(entries, from),
             Handle::Open(open) => {
                 let mut listed = open.listing.lock().await;
+                listed.turn_to(offset);
                 let keeping = self.begin_keeping(ino, fh, offset);
                 let mut is_known = self.go_on(open, asker, &mut listed, from, &mut page);
                 let mut flight = None;
@@ -139,12 +140,8 @@ impl MountedFs {
         from: u64,
         page: &mut Page,
     ) -> bool {
-        let is_known = |fetched: &mut Fetched| {
-            // Who was given `.` and `..` alone (`attributed`) goes on from the beginning; he has not gone back to it.
-            fetched.is_fresh |= from == 0 && fetched.after == 0 && page.entries.is_empty();
-            fetched.following(from).map(|rest| page.add(rest))
-        };
-        if listed.fetched.as_mut().and_then(is_known).is_some() {
+        if let Some(rest) = listed.fetched.as_mut().and_then(|fetched| fetched.following(from)) {
+            page.add(rest);
             return true;
         }
         if from != 0 {
@@ -156,7 +153,7 @@ impl MountedFs {
             cache.listing(since_boot(), asker.uid, Reached { home: open.home, file: &file })
         });
         let Some(entries) = known else { return false };
-        let all = Fetched { after: 0, entries, end: true, is_fresh: true, next: 0 };
+        let all = Fetched { after: 0, entries, end: true, next: 0 };
         let rest = listed.fetched.insert(all).following(from);
         rest.map(|rest| page.add(rest)).is_some()
     }
@@ -324,9 +321,19 @@ impl MountedFs {
             self.refresh(open, asker).await;
         }
         let entries = Arc::new(listing.entries);
-        listed.fetched =
-            Some(Fetched { after, entries, end: listing.end, is_fresh: true, next: 0 });
+        listed.fetched = Some(Fetched { after, entries, end: listing.end, next: 0 });
         Ok(())
+    }
+}
+
+// === impl Listed ===
+
+impl Listed {
+    /// The kernel reads on from this offset. Who goes back to the beginning (rewinddir(3)) is to see what has changed.
+    pub(super) fn turn_to(&mut self, offset: u64) {
+        if offset == 0 {
+            self.fetched = None;
+        }
     }
 }
 
@@ -341,10 +348,6 @@ impl Fetched {
     /// What follows the entry with this cookie, if that is known: the end counts as known.
     pub(super) fn following(&mut self, cookie: u64) -> Option<&[DirEntry]> {
         let start = if cookie == self.after {
-            // Asked again from its beginning (rewinddir): fetch anew, the directory may have changed.
-            if !std::mem::take(&mut self.is_fresh) {
-                return None;
-            }
             0
         } else {
             let likely = self.next.saturating_sub(1);
