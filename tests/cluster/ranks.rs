@@ -128,3 +128,16 @@ pause(); last.communicate()";
     has_open(n2, 0);
     n2.run(write);
 }
+
+/// As of workers that are started one after the other.
+#[test]
+fn those_that_the_home_knows_leave_room_for_more() {
+    let cluster = given("f");
+    let program = "seen('f')
+for _ in range(300): fcntl.flock(open('f', 0), fcntl.LOCK_SH)
+for _ in range(300): close(open('f', 0))
+pause()";
+    run_paused(&cluster, program, || has_open(cluster.node(2), 300));
+    let sent = cluster.node(1).sent("Open");
+    assert!(sent < 350, "{sent} for 300 opens that are locked, and 300 that are not");
+}

@@ -108,14 +108,16 @@ pub struct HandleMap {
     last: AtomicU64,
 }
 
+type Handles = HashMap<Fh, (Arc<Handle>, instruments::Held)>;
+
 #[derive(Debug, Default)]
 struct Inner {
-    handles: HashMap<Fh, (Arc<Handle>, instruments::Held)>,
+    handles: Handles,
     /// The opens of a file, so that an unlinked one can still be asked for its attributes.
     by_ino: HashMap<InodeNo, Vec<Fh>>,
     /// How many opens of a file are on their way out.
     leaving: HashMap<InodeNo, usize>,
-    /// The opens that began here alone, by home and number there.
+    /// The opens that began here alone, by home and number there. Those that it knows by now may be missing.
     here: HashMap<Key, Vec<Alike>>,
     /// How many those are for each node.
     here_of_node: HashMap<NodeId, usize>,
@@ -146,8 +148,13 @@ impl Inner {
         if let Some(alike) = all.iter_mut().rfind(|alike| alike.id == id) {
             return alike.opens.push(fh);
         }
+        let count = self.here_of_node.entry(key.0).or_default();
+        // Else workers that are started one after the other would use up the room.
+        while all.pop_if(|alike| alike.untold(&self.handles).is_none()).is_some() {
+            *count -= 1;
+        }
         all.push(Alike { id, opens: vec![fh] });
-        *self.here_of_node.entry(key.0).or_default() += 1;
+        *count += 1;
     }
 
     fn remove_here(&mut self, key: Key, id: ShareId, fh: Fh) {
@@ -164,15 +171,19 @@ impl Inner {
         }
         self.here_of_node.entry(key.0).and_modify(|count| *count -= over);
     }
+}
 
-    fn members<'a>(&'a self, alike: &'a Alike) -> impl Iterator<Item = &'a Arc<Handle>> {
-        alike.opens.iter().filter_map(|fh| Some(&self.handles.get(fh)?.0))
+// === impl Alike ===
+
+impl Alike {
+    fn members<'a>(&self, handles: &'a Handles) -> impl Iterator<Item = &'a Arc<Handle>> {
+        self.opens.iter().filter_map(|fh| Some(&handles.get(fh)?.0))
     }
 
     /// One of them that their home does not know.
-    fn untold<'a>(&'a self, alike: &'a Alike) -> Option<&'a Arc<Handle>> {
-        let is_told = self.members(alike).next()?.as_open()?.as_here()?.untold.is_told_for_all();
-        if is_told { None } else { self.members(alike).find(|handle| !handle.is_at_home()) }
+    fn untold<'a>(&self, handles: &'a Handles) -> Option<&'a Arc<Handle>> {
+        let is_told = self.members(handles).next()?.as_open()?.as_here()?.untold.is_told_for_all();
+        if is_told { None } else { self.members(handles).find(|handle| !handle.is_at_home()) }
     }
 }
 
@@ -297,7 +308,7 @@ impl HandleMap {
     /// The opens of a file, or of all of a node, that the home does not know: one of those that are one there.
     pub fn here(&self, node: NodeId, file: Option<InodeNo>) -> Vec<Arc<Handle>> {
         let inner = self.inner.lock();
-        let untold = |alike| inner.untold(alike).cloned();
+        let untold = |alike: &Alike| alike.untold(&inner.handles).cloned();
         match file {
             Some(home) => {
                 inner.here.get(&(node, home)).into_iter().flatten().filter_map(untold).collect()
@@ -313,7 +324,7 @@ impl HandleMap {
     pub(super) fn join(&self, key: Key, new: &OpenedHere) -> Option<Untold> {
         let inner = self.inner.lock();
         inner.here.get(&key)?.iter().rev().find_map(|alike| {
-            let other = inner.members(alike).next()?.as_open()?.as_here()?;
+            let other = alike.members(&inner.handles).next()?.as_open()?.as_here()?;
             other.is_like(new).then(|| other.untold.join())?
         })
     }
