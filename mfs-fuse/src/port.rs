@@ -194,17 +194,17 @@ impl Port {
             None => None,
         };
         let known = sought.or_else(|| self.fs.attr_at_once(asker, ino));
+        let is_enough = |attr: &Attr| match open {
+            Some(fh) => self.fs.is_taken_in(fh, attr),
+            None => !self.fs.has_grown(asker, attr),
+        };
         match known.inspect(|(attr, _)| self.fs.has_looked_at(asker, attr)) {
-            Some(known) if open.is_none() && !self.fs.has_grown(asker, &known.0) => {
+            Some(known) if is_enough(&known.0) => {
                 Self::answer_known("getattr", reply, Ok(known));
             }
-            Some(known) => {
-                self.answer(
-                    "getattr",
-                    reply,
-                    move |fs| async move { Ok(fs.taken_in(ino, known).await) },
-                )
-            }
+            Some(known) => self.answer("getattr", reply, move |fs| async move {
+                Ok(fs.taken_in(ino, open, known).await)
+            }),
             None => self.answer("getattr", reply, move |fs| async move {
                 let attr = fs.getattr_anew(&Request::of(asker), ino, open).await;
                 fs.unless_missed(asker, ino, attr).map(|attr| fs.lend_if_held(attr))

@@ -572,6 +572,16 @@ def repeats(directory, _inputs):
     run("rm *")
 
 
+def ends(directory, _inputs):
+    """PostgreSQL seeks the end of each table for each query, and has them all open for writing."""
+    file = os.open(f"{directory}/table", os.O_CREAT | os.O_RDWR, 0o600)
+    os.write(file, bytes(1 << 20))
+    seek = lambda: os.lseek(file, 0, os.SEEK_END)
+    yield "seek the end of a file that is open for writing", growth.each(lambda _: seek(), range(3000))
+    yield "append to it and seek its end", growth.each(lambda _: os.pwrite(file, bytes(8192), seek()), range(1000))
+    os.close(file)
+
+
 def held(directory, _inputs):
     """A program has thousands of files open, or one as often."""
     count = 8000
@@ -863,7 +873,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
+    "repeats": repeats, "ends": ends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,

@@ -255,6 +255,9 @@ metrics! {
     /// Opens whose reads and writes the kernel does on the local file itself (dfsa=1, Linux 6.9 or later).
     MOUNT_PASSTHROUGH_OPENS: Counter = "mfs_mount_passthrough_opens_total",
         Counter, Count, Stable, Mount;
+    /// How often the mount has made sure that its kernel knows how long a file is, which takes another thread.
+    MOUNT_LENGTH_CHECKS: Counter = "mfs_mount_length_checks_total",
+        Counter, Count, Experimental, Mount;
     /// Pieces of files that were stored through mappings here and are in conflict copies, as others had changed the file.
     MOUNT_WRITES_APART: Counter = "mfs_mount_writes_apart_total",
         Counter, Count, Experimental, Mount;

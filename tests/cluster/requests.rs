@@ -165,3 +165,17 @@ for d in range(100, 200):
     ));
     assert!(n1.sent("ReadDir") < 40, "{}", n1.mount_figures());
 }
+
+/// As PostgreSQL does for each query.
+#[test]
+fn who_seeks_the_end_of_an_own_file_waits_for_another_thread_once_for_each_change() {
+    let cluster = filled();
+    let n1 = cluster.node(1);
+    let checks = || n1.mount_figures()["mfs_mount_length_checks_total"].as_u64().expect("a count");
+    let program = "import os; f = os.open('1/1', os.O_RDWR)
+for end in range(3, 13):
+    os.pwrite(f, b'x', end - 1)
+    for _ in range(100): assert os.lseek(f, 0, os.SEEK_END) == end";
+    n1.run(&format!("cd {TOP}; python3 -Ic \"{program}\""));
+    assert!((10..100).contains(&checks()), "{} for 1,000 seeks and ten writes", checks());
+}

@@ -15,6 +15,7 @@ cases! {
         times_of_two_writers_never_go_back;
     BETWEEN_MOUNTS:
         a_write_changes_the_size_at_once,
+        the_end_is_found_at_once_though_others_look_meanwhile,
         a_write_changes_the_times_at_once,
         holes_are_where_the_other_made_them;
     LOCAL:
@@ -91,6 +92,30 @@ fn the_end_is_where_the_other_put_it(two: &Two<'_>) {
     two.b.sees(Ok(8), |b| b.seek(reader, 0, SEEK_END));
     two.a.ftruncate(writer, 2).unwrap();
     two.b.sees(Ok(2), |b| b.seek(reader, 0, SEEK_END));
+}
+
+/// Of two answers that are under way at once the kernel takes the first, which may be the older one.
+fn the_end_is_found_at_once_though_others_look_meanwhile(two: &Two<'_>) {
+    two.given("f", b"");
+    let (writer, seeker) = (two.a.open("f", O_RDWR).unwrap(), two.b.open("f", O_RDWR).unwrap());
+    let other = two.beside_b();
+    let looked_at = other.open("f", O_RDONLY).unwrap();
+    let is_missed = |end: &usize| {
+        let finds = || two.b.seek(seeker, 0, SEEK_END) == Ok(i64::try_from(*end).unwrap());
+        two.a.pwrite(writer, b"a", end - 1).unwrap();
+        let is_found = finds() && finds();
+        // It is as long as it was, but not for the seeker's kernel.
+        two.b.pwrite(seeker, b"b", *end).unwrap();
+        two.a.ftruncate(writer, *end).unwrap();
+        !(is_found && finds())
+    };
+    std::thread::scope(|threads| {
+        let missed = threads.spawn(|| (1..100).filter(is_missed).count());
+        while !missed.is_finished() {
+            other.fstat(looked_at).unwrap();
+        }
+        assert_eq!(missed.join().unwrap(), 0);
+    });
 }
 
 fn a_truncation_changes_the_size_at_once(two: &Two<'_>) {

@@ -8,7 +8,7 @@
 //! they are granted anew. That is a moment later, and a second at most, since files that change without pause
 //! are not leased.
 //!
-//! Lock order: `Growing::open` is a leaf.
+//! Lock order: `Growing::open` and `OpenFile::checked` are leaves.
 
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, OnceLock, Weak};
@@ -18,7 +18,8 @@ use foldhash::HashMap;
 use futures_util::future::BoxFuture;
 use mfs::clock::since_boot;
 use mfs::sync::Mutex;
-use mfs::types::{Attr, Caller, Errno, FileKind, InodeNo, NodeId};
+use mfs::telemetry::metrics::MOUNT_LENGTH_CHECKS;
+use mfs::types::{Attr, Caller, DataVersion, Errno, FileKind, InodeNo, NodeId};
 
 use super::cache::Cache;
 use super::handle_map::Fh;
@@ -222,10 +223,23 @@ impl MountedFs {
     pub async fn taken_in(
         self: &Arc<Self>,
         ino: InodeNo,
+        fh: Option<Fh>,
         known: (Attr, Duration),
     ) -> (Attr, Duration) {
-        self.settle_length(ino, known.0.size).await;
+        if self.settle_length(ino, known.0.size).await
+            && let Some(handle) = fh.and_then(|fh| self.handles.find(fh))
+            && let Some(open) = handle.as_open()
+        {
+            *open.checked.lock() = Some(DataVersion::of(&known.0));
+        }
         known
+    }
+
+    /// Whether [`Self::taken_in`] has nothing to do: the file is as it was the last time. PostgreSQL seeks the end of each table
+    /// for each query. The length alone would not tell: the kernel may have written beyond it since, and others have cut that off.
+    pub fn is_taken_in(&self, fh: Fh, attr: &Attr) -> bool {
+        let checked = self.handles.find(fh).and_then(|handle| *handle.as_open()?.checked.lock());
+        checked == Some(DataVersion::of(attr)) && !self.inodes.may_be_shorter(attr)
     }
 
     /// Asks how long a file is that is open here, and has the kernel look if that is news.
@@ -240,10 +254,11 @@ impl MountedFs {
         self.getattr(&nobody, ino, None).await.ok().map(|attr| attr.size)
     }
 
-    /// Has the kernel look how long a file is, unless it knows this length.
-    async fn settle_length(&self, ino: InodeNo, length: u64) {
-        if let Some(taken) = self.cache.pages.look_at(ino, length).await {
-            self.inodes.reaches(ino, taken);
-        }
+    /// Has the kernel look how long a file is, unless it knows this length. Whether it does afterwards.
+    async fn settle_length(&self, ino: InodeNo, length: u64) -> bool {
+        MOUNT_LENGTH_CHECKS.add_one();
+        let Some(taken) = self.cache.pages.look_at(ino, length).await else { return false };
+        self.inodes.reaches(ino, taken);
+        taken == length
     }
 }

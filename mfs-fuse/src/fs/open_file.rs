@@ -13,8 +13,8 @@ use bytes::Bytes;
 use mfs::sync::Mutex;
 use mfs::types::op::{LockFamily, LockHolder};
 use mfs::types::{
-    Access, Attr, Caller, Capabilities, Errno, FileId, FileKind, InodeNo, LockOwner, NodeId,
-    OpenFlags, OpenId, Timestamp, op,
+    Access, Attr, Caller, Capabilities, DataVersion, Errno, FileId, FileKind, InodeNo, LockOwner,
+    NodeId, OpenFlags, OpenId, Timestamp, op,
 };
 
 use super::backing::{Backing, Origin};
@@ -52,6 +52,8 @@ pub struct OpenFile {
     pub kept: OnceLock<Kept>,
     /// Of a file: that the kernel sees when it becomes longer.
     pub following: Option<Following>,
+    /// What the file was when the kernel was last found to know its length.
+    pub(super) checked: Mutex<Option<DataVersion>>,
     /// The thread that has written through it last.
     pub writer: AtomicU32,
     /// What is written is on the disk when that is answered: its home has opened it so.
@@ -179,6 +181,7 @@ impl OpenFile {
             kept,
             following,
             job,
+            checked: Mutex::default(),
             writer: AtomicU32::new(0),
             syncs: false,
             asks_for_sync: None,

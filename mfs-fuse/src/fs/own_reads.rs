@@ -108,7 +108,7 @@ impl MountedFs {
                 self.cache.pages.wait_for_settled(open.node).await;
                 self.cache.pages.empty(key).await;
             } else if let Some(known) = self.attr_at_once(asker, ino) {
-                return Ok(self.taken_in(ino, known).await);
+                return Ok(self.taken_in(ino, Some(fh), known).await);
             }
         }
         // Local processes may be making it longer, of which what is remembered learns a moment later.
