@@ -582,6 +582,24 @@ def ends(directory, _inputs):
     os.close(file)
 
 
+def backends(directory, _inputs, pages=8192, processes=4, readings=5000):
+    """And its processes read pages all over them, each through an open of its own."""
+    table = f"{directory}/table"
+    Path(table).write_bytes(os.urandom(pages * 8192))
+    def read(_):
+        for _ in range(processes):
+            if not os.fork():
+                file = os.open(table, os.O_RDWR)
+                growth.each(lambda page: os.pread(file, 8192, page * 8192), random.choices(range(pages), k=readings))
+                os._exit(0)
+        assert not any([os.wait()[1] for _ in range(processes)])
+
+    held_open = os.open(table, os.O_RDWR)
+    time.sleep(2)
+    yield f"{processes} processes read pages of 64 MiB that they have open for writing; each", growth.each(read, [0]) / (processes * readings)
+    os.close(held_open)
+
+
 def held(directory, _inputs):
     """A program has thousands of files open, or one as often."""
     count = 8000
@@ -873,7 +891,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
-    "repeats": repeats, "ends": ends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
+    "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,

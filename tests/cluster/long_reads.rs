@@ -51,6 +51,43 @@ fn it_is_fetched_ahead_after_a_pause_and_for_longer_than_a_second() {
     }
 }
 
+/// As the processes of PostgreSQL do.
+#[test]
+fn it_is_fetched_for_all_who_have_it_open() {
+    for setup in [Setup::nodes(2), Setup::nodes(2).mfs_only()] {
+        let cluster = with_file(setup);
+        let n1 = cluster.node(1);
+        let scan = "time.sleep(2)
+for first in range(4):
+    if not os.fork():
+        f = os.open('/mfs/n2/data/f', os.O_RDWR)
+        for page in range(2000): check((500 * first + page) % 2000)
+        os._exit(0)
+for _ in range(4): assert os.wait()[1] == 0";
+        n1.run(&format!("python3 -I -c \"{BEGIN}{scan}\""));
+        assert!(n1.sent("Read") < 1_600, "{} for 8,000 readings", n1.sent("Read"));
+        eventually("no porter is left", LONG, || porters(cluster.node(2)) == 0);
+    }
+}
+
+/// To lock the file its home opens it once more, for which the porter would let that wait, too.
+#[test]
+fn of_those_who_have_it_open_one_may_write_and_lock() {
+    let cluster = with_file(Setup::nodes(2));
+    let n2 = cluster.node(2);
+    let program = format!(
+        "{BEGIN}other = os.open('/mfs/n2/data/f', os.O_RDWR); time.sleep(2){READ_ON}
+os.pwrite(other, b'one', 0); print(os.pread(f, 3, 0).decode())
+fcntl.lockf(other, fcntl.LOCK_EX); os.pwrite(other, b'two', 0); print(os.pread(f, 3, 0).decode())"
+    );
+    let said = cluster.node(1).run_paused(&program, &[], || {
+        await_porter(n2);
+        n2.run("printf old | dd of=/data/f oflag=nonblock conv=notrunc");
+        await_porter(n2);
+    });
+    assert_eq!((&*said, &*n2.run("head -c 3 /data/f")), ("old\none\ntwo", "two"));
+}
+
 #[test]
 fn what_others_write_meanwhile_is_read() {
     let cluster = with_file(Setup::nodes(3).mfs_only());

@@ -83,8 +83,10 @@ impl MountedFs {
         let is_missed = size <= MOST_ASKED && may_last && !self.cache.behind.has(key);
         let anew = (is_missed && home.used().misses_lease()).then_some(now);
         let Some(used) = anew.or_else(|| home.used().reads_on(now)) else { return Ok(()) };
-        let is_usable = open.check().is_ok() && self.is_plain(key) && !home.is_used_by_others();
-        if !is_usable || self.cache.behind.has(key) {
+        let is_usable = open.check().is_ok() && self.is_plain(key);
+        // One without a porter must go back with the next close, which it need not while others use the same open.
+        let would_stay = anew.is_none() && home.is_used_by_others();
+        if !is_usable || would_stay || self.cache.behind.has(key) {
             return Ok(());
         }
         if anew.is_none() {
