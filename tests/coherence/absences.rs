@@ -3,7 +3,7 @@
 use rustix::io::Errno;
 
 use super::actor::Actor;
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 use super::sweeps::at_home;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mfs_tests::eventually;
 
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 use super::sweeps::{PREFETCHES, at_home};
 

@@ -3,7 +3,7 @@
 use libc::O_RDWR;
 
 use super::actor::{EXCLUSIVE, FREE, Family, SHARED};
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 
 cases! {

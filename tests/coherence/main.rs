@@ -34,6 +34,7 @@ mod names;
 mod opens;
 mod outcome;
 mod programs;
+mod quiet;
 mod races;
 mod repeats;
 mod rivals;

@@ -1,6 +1,6 @@
 //! One file that is used again and again, in one way after another: no lease of before is in the way, and nothing old is read.
 
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 
 cases! {

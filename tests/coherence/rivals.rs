@@ -1,6 +1,6 @@
 //! Two mounts that change one directory at the same time: neither waits for a time to run out.
 
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 use super::sweeps::at_home;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mfs_tests::{Node, eventually};
 
-use super::messages::{DIRECT, Quiet};
+use super::quiet::{DIRECT, Quiet};
 use super::stage::{Two, cases};
 
 cases! {

@@ -2,7 +2,7 @@
 //!
 //! Not here: that they lead where they do at home (`links`, `rivals`).
 
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 use super::sweeps::at_home;
 

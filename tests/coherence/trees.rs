@@ -1,6 +1,6 @@
 //! Programs that go through many small directories: fetching ahead goes on from one to the next, stays near them, and nobody can tell.
 
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 use super::sweeps::{PREFETCHES, at_home};
 

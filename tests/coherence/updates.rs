@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 
 cases! {

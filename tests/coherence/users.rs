@@ -6,7 +6,7 @@ use std::time::Duration;
 use mfs_tests::eventually;
 use rustix::io::Errno;
 
-use super::messages::Quiet;
+use super::quiet::Quiet;
 use super::stage::{Two, cases};
 use super::sweeps::{PREFETCHES, REQUESTS, at_home};
 
