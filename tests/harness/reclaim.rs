@@ -4,22 +4,22 @@
 /// How often such a test is tried.
 const ATTEMPTS: u32 = 4;
 
-/// Runs `attempt`, which is to begin with nothing cached, and panics with its error. It is repeated only if the kernel has
-/// reclaimed pages of files while it ran; what a mount has the kernel drop does not count as that.
+/// Runs `attempt`, which is to begin with nothing cached, and panics with its error. It is repeated only if pages that the
+/// kernel had reclaimed were needed again while it ran; those that a mount has had it drop do not count as that.
 #[track_caller]
 pub fn despite_reclaim(mut attempt: impl FnMut() -> Result<(), String>) {
     for left in (0..ATTEMPTS).rev() {
-        let before = reclaimed();
+        let before = refaulted();
         let Err(error) = attempt() else { return };
-        let pages = reclaimed() - before;
-        assert!(pages > 0 && left > 0, "{error}; the kernel has reclaimed {pages} pages meanwhile");
-        println!("once more, as the kernel has reclaimed {pages} pages: {error}");
+        let pages = refaulted() - before;
+        assert!(pages > 0 && left > 0, "{error}; {pages} reclaimed pages were needed meanwhile");
+        println!("once more, as {pages} reclaimed pages were needed: {error}");
     }
 }
 
-/// Pages of files, since the machine was started.
-fn reclaimed() -> u64 {
+/// Pages of files, since the machine was started (mm/workingset.c). `pgsteal_file` leaves out what DAMON takes.
+fn refaulted() -> u64 {
     let counters = std::fs::read_to_string("/proc/vmstat").expect("/proc is mounted");
-    let count = counters.lines().find_map(|line| line.strip_prefix("pgsteal_file "));
-    count.and_then(|count| count.parse().ok()).expect("Linux counts them since 5.8")
+    let count = counters.lines().find_map(|line| line.strip_prefix("workingset_refault_file "));
+    count.and_then(|count| count.parse().ok()).expect("Linux counts them since 5.9")
 }
