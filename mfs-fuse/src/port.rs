@@ -409,7 +409,8 @@ impl Port {
         set: SetAttr,
         reply: impl Reply<Attr>,
     ) {
-        if let Some(attr) = self.fs.set_later(asker, ino, &set) {
+        let cut = || self.fs.cut_later(handle?, &set);
+        if let Some(attr) = self.fs.set_later(asker, ino, &set).or_else(cut) {
             return Self::answer_known("setattr", reply, Ok(attr));
         }
         if let Some((attr, work)) = self.fs.set_directory_later(asker, ino, &set) {

@@ -770,6 +770,25 @@ def tools(directory, _inputs):
     run("rm -r ./*")
 
 
+def restores(directory, _inputs):
+    """Files that are cut at their end when they are written."""
+    os.chdir(tempfile.mkdtemp(dir=directory))
+
+    def restore(name, with_attributes):
+        file = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        os.ftruncate(file, os.write(file, bytes(4096)))
+        if with_attributes:
+            os.fchmod(file, 0o644)
+            os.utime(file, (7, 7))
+        os.close(file)
+
+    yield "write a new file of 4 KiB and cut it at its end", growth.each(lambda n: restore(f"a{n}", False), range(500))
+    yield "the same, and set its mode and times, as borg", growth.each(lambda n: restore(f"b{n}", True), range(500))
+    run("mkdir from && for n in $(seq 500); do seq 999 > from/$n; done && sleep 1.2 && cat from/* >/dev/null")
+    yield "rsync --inplace of a new small file", timed("rsync -a --inplace from/ to") / 500
+    run("rm -r ./*")
+
+
 def holes(path):
     with open(path, "rb", buffering=0) as file:
         file.seek(file.seek(0, os.SEEK_DATA), os.SEEK_HOLE)
@@ -890,7 +909,7 @@ def mounts(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight,
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores,
     "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,

@@ -18,6 +18,7 @@ mod attributes;
 mod bounds;
 mod busy;
 mod chores;
+mod cuts;
 mod data;
 mod directories;
 mod growth;
@@ -62,6 +63,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("absences", absences::CASES),
     ("appends", appends::CASES),
     ("attributes", attributes::CASES),
+    ("cuts", cuts::CASES),
     ("data", data::CASES),
     ("directories", directories::CASES),
     ("busy", busy::CASES),
@@ -108,6 +110,7 @@ fn main() -> ExitCode {
         let plays_alone = matches!(
             *about,
             "chores"
+                | "cuts"
                 | "updates"
                 | "growth"
                 | "messages"

@@ -121,6 +121,7 @@ impl Pair {
     /// All that is done to the file mfsd does.
     pub(super) const THROUGH_MFSD: &'static [Self] = &[Self::Remotes, Self::Served, Self::Stacked];
     pub(super) const LATER: &'static [Self] = &[Self::LaterRemotes, Self::LaterDirect];
+    pub(super) const LATER_REMOTE: &'static [Self] = &[Self::LaterRemotes];
     pub(super) const LOCAL: &'static [Self] = &[Self::Local, Self::Strict];
     pub(super) const REMOTE: &'static [Self] = &[Self::Remotes];
 

@@ -224,6 +224,17 @@ impl MountedFs {
         u32::try_from(data.len()).ok()
     }
 
+    /// [`Self::cut_later`] of such a file.
+    pub(in crate::fs) fn cut_unmade(&self, fh: Fh, size: u64) -> Option<Attr> {
+        let unmade = self.unmade.of_open(fh)?;
+        let mut state = unmade.state.lock();
+        if state.stage != Stage::Gathering || size != state.data.len() as u64 {
+            return None;
+        }
+        (state.written, state.set.mtime) = (since_boot(), None);
+        Some(state.foreseen())
+    }
+
     /// [`Self::setattr`] of such a file by who has made it, with whose rights it will be set. What it is like then.
     pub(in crate::fs) fn set_unmade(
         &self,

@@ -4,7 +4,7 @@
 //! the home later, with all that was written after it (`parts`): before a descriptor is closed or synced, before
 //! this mount looks at the file, before the lease is returned, when there is much, or after a moment.
 //!
-//! What is set of such a file goes with that (`set`, `lingering`). Who reads it again or seeks its end is answered from here (`reading`, `seeking`), and who
+//! What is set of such a file goes with that (`set`, `cutting`, `lingering`). Who reads it again or seeks its end is answered from here (`reading`, `seeking`), and who
 //! locks it excludes nobody (`locks`).
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`conflicts`).
@@ -13,6 +13,7 @@
 //! under way.
 
 mod closing;
+mod cutting;
 mod given_up;
 mod keeping;
 mod lingering;

@@ -19,7 +19,7 @@ use crate::fs::inode_map::Subject;
 use crate::fs::process::Asker;
 
 /// Bits of a mode that a change of owner takes away.
-const SET_ID: u16 = 0o6000;
+pub(super) const SET_ID: u16 = 0o6000;
 
 /// The bit by which nobody may remove the files of others from a directory.
 const STICKY: u16 = 0o1000;
