@@ -819,6 +819,23 @@ def stores(directory, _inputs):
                     yield f"read a byte after stores into {pages:,} pages{' apart' * (step > 1)}", (time.monotonic() - began) * 1e6
 
 
+def scattered(directory, _inputs):
+    """Stores all over a mapped file of 64 MiB, as into a hash table."""
+    with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+        file.write(bytes(64 << 20))
+        os.fsync(file.fileno())
+        with mmap.mmap(file.fileno(), 0) as mapped:
+            assert not any(mapped[::mmap.PAGESIZE])
+
+            def store(pages, seed):
+                for page in random.Random(seed).sample(range(len(mapped) // mmap.PAGESIZE), pages):
+                    mapped[page * mmap.PAGESIZE] = seed % 256
+                mapped.flush()
+
+            for pages, times in [(1, 200), (20, 100), (500, 10), (4000, 3)]:
+                yield f"store into {pages:,} scattered page{'s' * (pages > 1)} and msync", growth.each(lambda seed: store(pages, seed), range(times))
+
+
 def afterwards(directory, inputs):
     """What a reading, a listing or a change leaves for the next program."""
     if not os.listdir(directory):
@@ -909,7 +926,7 @@ def mounts(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores,
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered,
     "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,

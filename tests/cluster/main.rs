@@ -46,6 +46,7 @@ mod recalls;
 mod remembered;
 mod requests;
 mod rounds;
+mod scattered_stores;
 mod second_opens;
 mod set_later;
 mod shortcuts;

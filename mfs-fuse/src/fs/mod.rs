@@ -32,6 +32,7 @@ mod file_turns;
 mod flights;
 mod forgotten;
 mod found;
+mod gathering;
 mod glance;
 mod growing;
 pub mod handle_map;
@@ -121,6 +122,7 @@ use self::conflicts::Conflicts;
 use self::file_turns::FileTurns;
 use self::flights::Flights;
 use self::forgotten::Forgotten;
+use self::gathering::Gathering;
 use self::handle_map::HandleMap;
 use self::inode_map::{InodeMap, Subject};
 use self::later::UnmadeFiles;
@@ -150,6 +152,7 @@ pub struct MountedFs {
     handles: Arc<HandleMap>,
     conflicts: Conflicts,
     backlog: Arc<Backlog>,
+    gathering: Gathering,
     selections: Selections,
     minimal_lists: MinimalLists,
     misses: Misses,
@@ -248,6 +251,7 @@ impl MountedFs {
         let fs = Arc::new(Self {
             nodes: Nodes::default(),
             backlog: Arc::clone(&cache.pages.backlog),
+            gathering: Gathering::default(),
             cache,
             inodes: Arc::default(),
             handles,

@@ -18,7 +18,8 @@ use mfs::wire::features;
 
 use super::MountedFs;
 use super::backlog::{Full, Key, Piece};
-use super::handle_map::{Handle, OpenFile};
+use super::gathering::MOST_GATHERED;
+use super::handle_map::{Fh, Handle, OpenFile};
 use super::pages::{PAGE, Stored};
 use super::process::Asker;
 use super::write_behind::unless_killed;
@@ -33,7 +34,7 @@ impl MountedFs {
     pub(super) async fn write_back(
         self: &Arc<Self>,
         asker: Asker,
-        handle: &Arc<Handle>,
+        (fh, handle): (Fh, &Arc<Handle>),
         offset: u64,
         data: &Bytes,
     ) -> Result<u32, Errno> {
@@ -56,6 +57,8 @@ impl MountedFs {
             let waits = if first.known.is_some() { self.backlog.has(key) } else { kept > 0 };
             let written = if waits {
                 Err(Errno::HostDown)
+            } else if let Some(known) = first.known.filter(|_| first.piece.len() <= MOST_GATHERED) {
+                self.write_gathered(asker, (fh, handle), bytes(first), known).await
             } else {
                 let pieces = (bytes(first), others.iter().map(bytes).collect());
                 self.write_stored(asker, open, pieces, first.known).await
@@ -175,7 +178,7 @@ impl MountedFs {
     }
 
     /// How many pieces a node is known to take with one write.
-    fn most_pieces(&self, node: NodeId) -> usize {
+    pub(super) fn most_pieces(&self, node: NodeId) -> usize {
         if self.cache.node(node).has(features::WRITE_BEHIND) { op::MAX_PIECES } else { 1 }
     }
 
@@ -183,7 +186,7 @@ impl MountedFs {
         self.nodes.view().is_none_or(|view| view.by_id(node).is_some())
     }
 
-    async fn write_stored(
+    pub(super) async fn write_stored(
         &self,
         asker: Asker,
         open: &OpenFile,

@@ -60,7 +60,7 @@ impl MountedFs {
         let open = file_of(&handle)?;
         if way.pages {
             self.write_rest((fh, open), offset.saturating_add(data.len() as u64)).await;
-            return self.write_back(asker, &handle, offset, &data).await;
+            return self.write_back(asker, (fh, &handle), offset, &data).await;
         }
         open.writer.store(asker.tid, Relaxed);
         let key = (open.node, open.home);
