@@ -199,14 +199,19 @@ impl Port {
             None => !self.fs.has_grown(asker, attr),
         };
         match known.inspect(|(attr, _)| self.fs.has_looked_at(asker, attr)) {
-            Some(known) if is_enough(&known.0) => {
+            Some(known) if is_enough(&known.0) && self.fs.spare_pages_at_once(asker, &known.0) => {
                 Self::answer_known("getattr", reply, Ok(known));
             }
             Some(known) => self.answer("getattr", reply, move |fs| async move {
-                Ok(fs.taken_in(ino, open, known).await)
+                let known = fs.taken_in(ino, open, known).await;
+                fs.spare_pages(asker, &known.0).await;
+                Ok(known)
             }),
             None => self.answer("getattr", reply, move |fs| async move {
                 let attr = fs.getattr_anew(&Request::of(asker), ino, open).await;
+                if let Ok(attr) = &attr {
+                    fs.spare_pages(asker, attr).await;
+                }
                 fs.unless_missed(asker, ino, attr).map(|attr| fs.lend_if_held(attr))
             }),
         }
@@ -272,7 +277,15 @@ impl Port {
         {
             let known = known.inspect(|found| self.fs.has_looked_up(parent, found));
             let prefetch = self.fs.prefetch_for_name(asker, parent);
-            Self::answer_known("lookup", reply, self.fs.named(parent, name, known));
+            match self.fs.named(parent, name, known) {
+                Ok(Named::Found(attr, believed)) if !self.fs.spare_pages_at_once(asker, &attr) => {
+                    self.answer("lookup", reply, move |fs| async move {
+                        fs.spare_pages(asker, &attr).await;
+                        Ok(Named::Found(attr, believed))
+                    });
+                }
+                named => Self::answer_known("lookup", reply, named),
+            }
             return prefetch.into_iter().for_each(|prefetch| self.begin(prefetch));
         }
         self.answer(
@@ -566,5 +579,8 @@ async fn find(
 ) -> Result<Named, Errno> {
     let _search = fs.seek_name(parent, &name);
     let found = fs.lookup(&Request::of(asker), parent, name.clone()).await;
+    if let Ok((attr, _)) = &found {
+        fs.spare_pages(asker, attr).await;
+    }
     fs.named(parent, &name, found)
 }

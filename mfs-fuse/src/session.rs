@@ -23,7 +23,7 @@ use rustix::mount::{MountFlags, UnmountFlags};
 use crate::contain::Contained;
 use crate::escort::Escort;
 use crate::fs::inode_map::InodeMap;
-use crate::fs::pages::PageCache;
+use crate::fs::pages::{PageCache, Taken};
 use crate::fs::turns::Turns;
 use crate::fs::{MountedFs, NameCache};
 use crate::guardian::{Guardian, Table};
@@ -192,7 +192,7 @@ impl PageCache for KernelPages {
         }
     }
 
-    fn length(&self, ino: InodeNo) -> Option<u64> {
+    fn taken(&self, ino: InodeNo) -> Option<Taken> {
         self.own.taken(ino).ok()
     }
 

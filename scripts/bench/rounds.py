@@ -836,6 +836,31 @@ def scattered(directory, _inputs):
                 yield f"store into {pages:,} scattered page{'s' * (pages > 1)} and msync", growth.each(lambda seed: store(pages, seed), range(times))
 
 
+def watched(directory, _inputs):
+    """A large file that is mapped, changed, and looked at by fstat(2)."""
+    path, dice = Path(directory, "f"), random.Random(1)
+    path.write_bytes(bytes(64 << 20))
+    with open(path, "r+b", buffering=0) as file, mmap.mmap(file.fileno(), 0) as mapped:
+        def change(at):
+            os.pwrite(file.fileno(), bytes(mmap.PAGESIZE), at * mmap.PAGESIZE)
+            os.fstat(file.fileno())
+            return [mapped[at] for at in dice.sample(range(len(mapped)), 30)]
+        assert not any(mapped[::mmap.PAGESIZE])
+        yield "write a page of a mapped file of 64 MiB, fstat, load 30 others", growth.each(change, range(30))
+        yield "fstat of that file", growth.each(os.fstat, [file.fileno()] * 2000)
+    path.unlink()
+    with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as base:
+        def update(_turn):
+            keys = dice.sample(range(400_000), 31)
+            base.execute("update t set value = randomblob(100) where key = ?", [keys.pop()])
+            base.execute(f"select value from t where key in {tuple(keys)}").fetchall()
+        base.executescript("""pragma mmap_size = 268435456; create table t (key integer primary key, value);
+            with recursive n (key) as (select 0 union all select key + 1 from n limit 400000) insert into t select key, randomblob(100) from n;
+            select sum(length(value)) from t""")
+        yield "sqlite of 44 MB with mmap_size: change a row, read 30", growth.each(update, range(30))
+    path.unlink()
+
+
 def afterwards(directory, inputs):
     """What a reading, a listing or a change leaves for the next program."""
     if not os.listdir(directory):
@@ -926,7 +951,7 @@ def mounts(directory, _inputs):
 
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
-    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered,
+    "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered, "watched": watched,
     "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,

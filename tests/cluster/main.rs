@@ -38,6 +38,7 @@ mod mapped_writes;
 mod mounting;
 mod name_space;
 mod overtaking;
+mod own_times;
 mod power_cut;
 mod preloads;
 mod programs;

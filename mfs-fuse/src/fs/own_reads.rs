@@ -81,6 +81,25 @@ impl MountedFs {
         if asks { Duration::ZERO } else { time }
     }
 
+    /// The kernel is about to be answered with these attributes: it is to keep its pages if this mount has changed the file.
+    pub async fn spare_pages(&self, asker: Asker, attr: &Attr) {
+        if let Some(key) = self.to_spare(asker, attr) {
+            self.cache.pages.spare(key, attr).await;
+        }
+    }
+
+    /// The same without waiting. `false`: that cannot be.
+    pub fn spare_pages_at_once(&self, asker: Asker, attr: &Attr) -> bool {
+        self.to_spare(asker, attr).is_none_or(|key| self.cache.pages.spare_at_once(key, attr))
+    }
+
+    /// This mount looks so that the kernel does take the answer in. And by another number the kernel has other pages.
+    fn to_spare(&self, asker: Asker, attr: &Attr) -> Option<Key> {
+        let key = (attr.kind == FileKind::Regular).then(|| self.home_of(attr.ino))??;
+        let is_stored_into = self.cache.pages.may_be_stored_into(key);
+        (is_stored_into && self.inodes.is_only_number(attr.ino) && !asker.is_own()).then_some(key)
+    }
+
     /// Whether the kernel asks for attributes since it is about to read what it keeps through this open, which may be old.
     pub fn reads_old(&self, fh: Fh) -> bool {
         let Some(handle) = self.handles.find(fh) else { return false };

@@ -14,9 +14,11 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use mfs::types::InodeNo;
+use mfs::types::{InodeNo, Timestamp};
 use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, RawDir, StatxFlags};
 use rustix::io::Errno;
+
+use crate::fs::pages::Taken;
 
 /// How often it is looked. The kernel drops the answer if the length was changed through it meanwhile.
 const MOST_LOOKS: usize = 16;
@@ -65,12 +67,20 @@ impl OwnMount {
         length(&file, AtFlags::STATX_DONT_SYNC)
     }
 
-    /// How long the kernel takes the file with this number to be.
+    /// What the kernel takes the file with this number to be like.
     ///
     /// # Errors
     /// Those of [`Self::open`].
-    pub(crate) fn taken(&self, ino: InodeNo) -> io::Result<u64> {
-        length(&self.open(ino)?, AtFlags::STATX_DONT_SYNC)
+    pub(crate) fn taken(&self, ino: InodeNo) -> io::Result<Taken> {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let stat = rustix::fs::statx(self.open(ino)?, c"", flags, StatxFlags::BASIC_STATS)?;
+        Ok(Taken {
+            size: stat.stx_size,
+            mode: stat.stx_mode & 0o7777,
+            owner: (stat.stx_uid, stat.stx_gid),
+            nlink: stat.stx_nlink,
+            mtime: Timestamp { seconds: stat.stx_mtime.tv_sec, nanos: stat.stx_mtime.tv_nsec },
+        })
     }
 
     /// Opens (O_PATH) the file with this number.

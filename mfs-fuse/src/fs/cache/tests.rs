@@ -12,7 +12,7 @@ use mfs::types::{
 };
 use mfs::wire::features;
 
-use super::super::pages::{PageCache, Pages};
+use super::super::pages::{PageCache, Pages, Taken};
 use super::{Changing, Collecting, NamedAt, NodeCache, Reached};
 
 const BOTH: Leases = Leases::ATTRIBUTES.union(Leases::DIRECTORY);
@@ -428,7 +428,7 @@ impl PageCache for Kernel {
         None
     }
 
-    fn length(&self, _: InodeNo) -> Option<u64> {
+    fn taken(&self, _: InodeNo) -> Option<Taken> {
         None
     }
 

@@ -308,6 +308,15 @@ impl InodeMap {
         }
     }
 
+    /// Whether the kernel has the file by no other number, as it has at each place of a bind mount.
+    pub fn is_only_number(&self, number: InodeNo) -> bool {
+        let inner = self.inner.lock();
+        inner.by_number.get(&number).is_some_and(|known| {
+            let others = inner.shown_of_others.get(&known.shown).copied().unwrap_or(0);
+            others + usize::from(inner.by_number.contains_key(&known.shown)) == 1
+        })
+    }
+
     /// Whether the number was seen to be that of a directory.
     pub fn is_directory(&self, number: InodeNo) -> bool {
         self.inner.lock().by_number.get(&number).is_some_and(|known| known.directory.is_some())

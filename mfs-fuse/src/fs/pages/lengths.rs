@@ -54,8 +54,8 @@ impl Pages {
         for &ino in numbers {
             loop {
                 let pages = Arc::clone(self);
-                let taken = tokio::task::spawn_blocking(move || pages.kernel.get()?.length(ino));
-                if taken.await.ok()?.is_none_or(|taken| taken >= length) {
+                let taken = tokio::task::spawn_blocking(move || pages.kernel.get()?.taken(ino));
+                if taken.await.ok()?.is_none_or(|taken| taken.size >= length) {
                     break;
                 }
                 tokio::time::sleep(PATIENCE).await;
@@ -86,7 +86,7 @@ impl Pages {
         let pages = Arc::clone(self);
         let look = move || {
             let kernel = pages.kernel.get()?;
-            if kernel.length(ino)? == length { Some(length) } else { kernel.see_length(ino) }
+            if kernel.taken(ino)?.size == length { Some(length) } else { kernel.see_length(ino) }
         };
         tokio::task::spawn_blocking(look).await.ok()?
     }

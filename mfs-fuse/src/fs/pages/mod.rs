@@ -19,6 +19,7 @@ mod expiry;
 mod file;
 mod lengths;
 mod locked;
+mod own_times;
 mod telling;
 mod unused;
 mod writing;
@@ -41,6 +42,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 pub use self::base::{PAGE, Stored};
 use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
 use self::locked::Locked;
+pub use self::own_times::Taken;
 pub use self::unused::Unused;
 use super::backlog::Backlog;
 
@@ -80,8 +82,8 @@ pub trait PageCache: Send + Sync + std::fmt::Debug {
     /// Has the kernel ask how long a file is. Blocks until it is answered; says what it takes that to be then.
     fn see_length(&self, ino: InodeNo) -> Option<u64>;
 
-    /// How long the kernel takes a file to be, without asking; nothing if it does not have it.
-    fn length(&self, ino: InodeNo) -> Option<u64>;
+    /// What the kernel takes a file to be like, without asking; nothing if it does not have it.
+    fn taken(&self, ino: InodeNo) -> Option<Taken>;
 
     /// Has the kernel ask for the attributes of a file again before it uses them. Blocks while it lets go of it. `false`:
     /// it is to be told once more, since it does not have the file yet, with which it was just answered.

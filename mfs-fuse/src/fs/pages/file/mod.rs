@@ -15,6 +15,7 @@ use self::stale::Stale;
 pub(super) use self::writes::Write;
 use self::writes::Writes;
 use super::base::{PAGE, Stored, add};
+use super::own_times::Compared;
 
 /// Bytes of a file.
 pub(super) type Range = std::ops::Range<u64>;
@@ -93,6 +94,8 @@ pub(super) struct FilePages {
     missed_at: Duration,
     /// The numbers of which it was told that their pages are kept unchanged.
     told: usize,
+    /// The attributes with which the kernel was answered last, if their time was made here.
+    pub(super) compared: Option<Box<Compared>>,
     /// Somebody does what [`FilePages::next`] says.
     worked_on: bool,
 }
@@ -180,6 +183,7 @@ impl Default for FilePages {
             settling: Vec::new(),
             missed_at: Duration::ZERO,
             told: 0,
+            compared: None,
             worked_on: false,
         }
     }

@@ -363,3 +363,16 @@ fn what_was_written_is_given_back_once_unless_anything_came_between() {
         assert!(!is_refilled(event, |_| {}) && !is_refilled(|_| {}, event), "{number}");
     }
 }
+
+#[test]
+fn a_version_is_made_here_only_while_the_lease_is_held_and_the_file_is_open() {
+    let has_made = |file: &FilePages, seconds| file.has_made(version(seconds).unwrap());
+    let mut file = stored_into();
+    assert!(!has_made(&file, 1), "nobody uses its pages");
+    file.open(InodeNo::FIRST);
+    file.knows(version(2));
+    assert!(has_made(&file, 2));
+    assert!(!has_made(&file, 3), "a local process of the home may have made that");
+    file.lost();
+    assert!(!has_made(&file, 2));
+}

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mfs::types::{InodeNo, Leases};
+use mfs::types::{DataVersion, InodeNo, Leases};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{FilePages, FillNo, PAGE, Range};
@@ -122,6 +122,11 @@ impl FilePages {
     pub(in crate::fs::pages) fn outdate(&mut self) {
         self.writes.events += 1;
         self.writes.pages.clear();
+    }
+
+    /// Whether its pages are calm, and this version of it is the one that this mount has found or left.
+    pub(in crate::fs::pages) fn has_made(&self, version: DataVersion) -> bool {
+        self.is_calm() && self.version == Some(version)
     }
 
     /// Whether its pages are in use, are this mount's alone and are going to stay, and nothing is being written past them.
