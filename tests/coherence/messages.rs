@@ -296,7 +296,7 @@ fn a_second_ls_over_mounts_asks_for_what_cannot_be_remembered(two: &Two<'_>) {
 
 fn a_second_cat_sends_no_message(two: &Two<'_>) {
     two.given("f", &vec![b'x'; 300_000]);
-    despite_reclaim(|| Quiet::mount(two).try_silent_again("cat f | cksum"));
+    Quiet::mount(two).silent_again("cat f | cksum");
 }
 
 /// In however small pieces, through the open that read it first and through others.
@@ -389,15 +389,14 @@ fn what_was_just_written_is_read_without_a_message(two: &Two<'_>) {
 /// Programs that are not to change the time of last access open with O_NOATIME.
 fn a_second_backup_sends_no_message(two: &Two<'_>) {
     two.given("f", &vec![b'x'; 300_000]);
-    let line = "dd if=f iflag=noatime bs=64k status=none | cksum";
-    despite_reclaim(|| Quiet::mount(two).try_silent_again(line));
+    Quiet::mount(two).silent_again("dd if=f iflag=noatime bs=64k status=none | cksum");
 }
 
 fn a_second_run_of_a_program_sends_no_message(two: &Two<'_>) {
     two.a.shell("cp /bin/cat program");
+    let quiet = Quiet::mount(two);
     // Mapped through one open after the other, it stays in the kernel's memory.
-    let line = "./program /dev/null && ./program /dev/null";
-    despite_reclaim(|| Quiet::mount(two).try_silent_again(line));
+    quiet.silent_again("./program /dev/null && ./program /dev/null");
 }
 
 fn a_second_git_status_sends_no_message(two: &Two<'_>) {

@@ -97,25 +97,18 @@ impl<'s> Quiet<'s> {
     /// Runs a line twice; the second time must send nothing.
     #[track_caller]
     pub(super) fn silent_again(&self, line: &str) {
-        self.try_silent_again(line).unwrap();
-    }
-
-    /// The same; says what was sent.
-    pub(super) fn try_silent_again(&self, line: &str) -> Result<(), String> {
         let before = self.figures();
         let first = self.run(line);
         let between = self.figures();
         let mut second = String::new();
         let sent = self.sent_by(|| second = self.run(line));
         assert_eq!(second, first);
-        if sent.is_empty() {
-            return Ok(());
-        }
-        Err(format!(
+        assert!(
+            sent.is_empty(),
             "the second `{line}` sent {sent:?}; the mount counted {before} before the first, {between} before the \
              second, {} after it",
             self.figures()
-        ))
+        );
     }
 }
 

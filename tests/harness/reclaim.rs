@@ -5,7 +5,8 @@
 const ATTEMPTS: u32 = 4;
 
 /// Runs `attempt`, which is to begin with nothing cached, and panics with its error. It is repeated only if pages that the
-/// kernel had reclaimed were needed again while it ran; those that a mount has had it drop do not count as that.
+/// kernel had reclaimed were needed again while it ran; those that a mount has had it drop do not count as that. The count is the
+/// machine's, and where the kernel reclaims it nearly always rises: so this lets a fault pass that shows only now and then.
 #[track_caller]
 pub fn despite_reclaim(mut attempt: impl FnMut() -> Result<(), String>) {
     for left in (0..ATTEMPTS).rev() {
