@@ -30,6 +30,12 @@ pub struct Timestamp {
     pub nanos: u32,
 }
 
+impl From<rustix::fs::StatxTimestamp> for Timestamp {
+    fn from(time: rustix::fs::StatxTimestamp) -> Self {
+        Self { seconds: time.tv_sec, nanos: time.tv_nsec }
+    }
+}
+
 /// The attributes of a file (statx(2)).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attr {

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use mfs::types::{InodeNo, Timestamp};
+use mfs::types::InodeNo;
 use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, RawDir, StatxFlags};
 use rustix::io::Errno;
 
@@ -79,7 +79,7 @@ impl OwnMount {
             mode: stat.stx_mode & 0o7777,
             owner: (stat.stx_uid, stat.stx_gid),
             nlink: stat.stx_nlink,
-            mtime: Timestamp { seconds: stat.stx_mtime.tv_sec, nanos: stat.stx_mtime.tv_nsec },
+            mtime: stat.stx_mtime.into(),
         })
     }
 

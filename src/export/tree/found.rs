@@ -12,7 +12,7 @@ use crate::export::mountinfo::PlaceKey;
 use crate::export::mounts::{Mount, stat};
 use crate::export::noatime::NoAtime;
 use crate::export::sys::KernelHandle;
-use crate::types::{Attr, Errno, FileId, FileKind, InodeNo, Timestamp, Xattrs};
+use crate::types::{Attr, Errno, FileId, FileKind, InodeNo, Xattrs};
 
 /// What a file id names.
 #[derive(Debug)]
@@ -131,8 +131,6 @@ pub(in crate::export) fn attr_of(
     ino: InodeNo,
     noatime: &NoAtime,
 ) -> Result<Attr, Errno> {
-    let time =
-        |time: rustix::fs::StatxTimestamp| Timestamp { seconds: time.tv_sec, nanos: time.tv_nsec };
     let has_birth = stat.stx_mask & rustix::fs::StatxFlags::BTIME.bits() != 0;
     Ok(Attr {
         ino,
@@ -145,10 +143,10 @@ pub(in crate::export) fn attr_of(
         blocks: stat.stx_blocks,
         block_size: stat.stx_blksize,
         rdev: (stat.stx_rdev_major, stat.stx_rdev_minor),
-        atime: time(stat.stx_atime),
-        mtime: time(stat.stx_mtime),
-        ctime: time(stat.stx_ctime),
-        btime: has_birth.then(|| time(stat.stx_btime)),
+        atime: stat.stx_atime.into(),
+        mtime: stat.stx_mtime.into(),
+        ctime: stat.stx_ctime.into(),
+        btime: has_birth.then(|| stat.stx_btime.into()),
         xattrs: Xattrs::Unknown,
         noatime: noatime.is_set(),
         owns_name: (stat.stx_attributes_mask - stat.stx_attributes)
