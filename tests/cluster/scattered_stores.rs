@@ -1,4 +1,4 @@
-//! Stores into many pages of a mapping that do not lie side by side: they share messages, and each has its own fate.
+//! Stores into many pages of a mapping that do not lie side by side: they share messages, and none is lost with another.
 
 use mfs_tests::{Node, Setup};
 

@@ -4,7 +4,8 @@
 //! SQLite calls fstat(2) for each transaction. Told to ask again before it is answered, it gives the answer to the program and
 //! takes in nothing. That is done only while it has the rest already: it checks permissions and seeks by what it has taken in.
 //!
-//! A time that somebody else has made is taken in, since a local process of the home may have written before the lease is asked back.
+//! A version other than the one that this mount has found or left under its lease is taken in: a local process of the home may have
+//! written before that is asked back.
 
 use std::sync::Arc;
 

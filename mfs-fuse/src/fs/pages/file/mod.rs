@@ -94,7 +94,7 @@ pub(super) struct FilePages {
     missed_at: Duration,
     /// The numbers of which it was told that their pages are kept unchanged.
     told: usize,
-    /// The attributes with which the kernel was answered last, if their time was made here.
+    /// The attributes that were compared last with what the kernel has taken in.
     pub(super) compared: Option<Box<Compared>>,
     /// Somebody does what [`FilePages::next`] says.
     worked_on: bool,
