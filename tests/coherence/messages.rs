@@ -1,8 +1,6 @@
 //! Network messages: what a mount sends to nodes while something is done, by its own counters, and what
 //! must not send any: looking again at what nobody has changed.
 
-use mfs_tests::despite_reclaim;
-
 use super::quiet::{DIRECT, Quiet};
 use super::stage::{Two, cases};
 
@@ -87,19 +85,29 @@ fn a_small_file_is_read_by_its_opening(two: &Two<'_>) {
     assert_eq!(sent, [("Open".to_owned(), 1)].into());
 }
 
-/// However small the pieces are that it is read in, and it is remembered.
+/// However small the pieces are that it is read in, and it is remembered. Some kernels reclaim pages though there is memory enough
+/// (Documentation/admin-guide/mm/damon/reclaim.rst); cachestat(2) counts those of the file, and none that the mount has had dropped.
 fn a_large_file_is_read_by_a_message_for_each_mebibyte(two: &Two<'_>) {
     two.given("f", &vec![7; 16 << 20]);
-    despite_reclaim(|| {
-        let quiet = Quiet::mount(two);
-        quiet.run("ls");
-        let read = || quiet.sent_by(|| drop(quiet.run("dd if=f of=/dev/null bs=8k 2>&1")));
-        let sent = [read(), read()];
-        match sent.each_ref().map(|sent| sent.get("Read")) {
-            [Some(16..22), None] => Ok(()),
-            _ => Err(format!("two readings sent {sent:?}")),
-        }
-    });
+    let program = "import ctypes, os; f = os.open('f', 0)
+def reclaimed():
+    whole, seen = ((ctypes.c_uint64 * n)() for n in (2, 5))
+    assert ctypes.CDLL(None).syscall(451, f, whole, seen, 0) == 0
+    return seen[3]
+pages = reclaimed()
+while os.read(f, 8192): pass
+print(pages + reclaimed())";
+    let quiet = Quiet::mount(two);
+    quiet.run("ls");
+    let read = || {
+        let mut reclaimed = String::new();
+        let sent = quiet.sent_by(|| reclaimed = quiet.run(&format!("python3 -c \"{program}\"")));
+        (sent.get("Read").copied().unwrap_or(0), reclaimed != "0")
+    };
+    let (first, _) = read();
+    assert!((16..22).contains(&first), "{first} messages");
+    let again = (0..4).map(|_| read()).find(|(_, has_reclaimed)| !has_reclaimed);
+    assert_eq!(again, Some((0, false)));
 }
 
 /// Nothing is asked of a directory that was listed, nor of one that this mount has changed itself.

@@ -9,7 +9,6 @@ mod leaks;
 mod loopback;
 mod node;
 mod programs;
-mod reclaim;
 mod wait;
 
 pub use arguments::arguments;
@@ -18,5 +17,4 @@ pub use leaks::Machine;
 pub use loopback::loopback;
 pub use node::{Node, Ran};
 pub use programs::{binary, criu, tool, with_criu};
-pub use reclaim::despite_reclaim;
 pub use wait::{eventually, pause};
