@@ -861,6 +861,23 @@ def watched(directory, _inputs):
     path.unlink()
 
 
+def steps(directory, _inputs):
+    """A mapped file that grows by small steps while it is stored into all over; the calls of gdbm, and those of Tokyo Cabinet."""
+    path, dice, step = Path(directory, "f"), random.Random(1), 3 * mmap.PAGESIZE
+    ways = {"write(2)": lambda file, size: os.pwrite(file, bytes(step), size), "ftruncate(2)": lambda file, size: os.ftruncate(file, size + step)}
+    for mebibytes in (2, 16):
+        for name, lengthen in ways.items():
+            path.write_bytes(bytes(mebibytes << 20))
+            with open(path, "r+b", buffering=0) as file:
+                def grow(turn):
+                    lengthen(file.fileno(), (mebibytes << 20) + turn * step)
+                    with mmap.mmap(file.fileno(), 0) as mapped:
+                        for at in dice.sample(range(len(mapped)), 30):
+                            mapped[at] = 1
+                yield f"lengthen {mebibytes} MiB by {name}, map, store into 30 pages", growth.each(grow, range(40))
+            path.unlink()
+
+
 def afterwards(directory, inputs):
     """What a reading, a listing or a change leaves for the next program."""
     if not os.listdir(directory):
@@ -952,7 +969,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered, "watched": watched,
-    "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
+    "steps": steps, "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,

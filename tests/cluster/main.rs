@@ -10,6 +10,7 @@ mod btrfs;
 mod callers;
 mod churn;
 mod configuration;
+mod copied_pages;
 mod crashes;
 mod crowd;
 mod cuts;

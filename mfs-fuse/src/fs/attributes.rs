@@ -161,12 +161,12 @@ impl MountedFs {
             }
         }
         own.end_attr(since_boot(), &answer);
-        match change.set.size {
-            Some(size) if answer.result.is_ok() && before != Some(size) => {
-                self.cache.pages.resized(key)
+        match (change.set.size, &answer.result) {
+            (Some(size), Ok(attr)) if before != Some(size) && attr.size == size => {
+                self.cache.pages.resized(key, attr);
             }
-            Some(_) => self.cache.pages.changed(key),
-            None => {}
+            (Some(_), _) => self.cache.pages.changed(key),
+            (None, _) => {}
         }
         let instead = |attr| Ok(Self::change_removed(attr, &change.set));
         let attr = self.or_removed(request, ino, answer.result, instead)?;

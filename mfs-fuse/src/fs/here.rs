@@ -163,7 +163,7 @@ impl MountedFs {
         }
         self.known_pages(fh, (offset, size), data)
             .inspect(|given| self.note_given(fh, offset, given))
-            .or_else(|| self.written_pages(fh, (offset, size)))
+            .or_else(|| self.copied_pages(fh, (offset, size)))
     }
 
     fn note_given(&self, fh: Fh, offset: u64, data: &Bytes) {
@@ -173,8 +173,8 @@ impl MountedFs {
         }
     }
 
-    /// Pages that the kernel has dropped because they were written here.
-    fn written_pages(&self, fh: Fh, read: (u64, u32)) -> Option<Bytes> {
+    /// Pages that the kernel has dropped, and the mount has copies of.
+    fn copied_pages(&self, fh: Fh, read: (u64, u32)) -> Option<Bytes> {
         let handle = self.handles.find(fh)?;
         let open =
             handle.as_open().filter(|open| open.kept.get().is_some() && open.check().is_ok())?;

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mfs::client::Answered;
 use mfs::clock::since_boot;
 use mfs::types::op::{self, Call};
 use mfs::types::{
@@ -17,6 +18,7 @@ use mfs::wire::MAX_OPENED;
 use super::backing::Backing;
 use super::handle_map::{Fh, Handle, Leaving, OpenFile, Opener};
 use super::home_open::HomeOpen;
+use super::pages::Filling;
 use super::process::Asker;
 use super::stretches::READ_AHEAD;
 use super::write_back::is_away;
@@ -221,7 +223,7 @@ impl MountedFs {
         let mut again = 0;
         loop {
             let stamp = cache.reading(since_boot(), open.home);
-            let answer = open.backing.call_leased(&open.origin(asker), read.clone()).await;
+            let answer = self.read_missing(open, asker, &filling, &read).await;
             let leases = match &answer.result {
                 // A node that grants no leases, or has none to grant any more.
                 _ if again > MOST_FILLS || !cache.is_granting() => Leases::DATA_ONCE,
@@ -253,6 +255,32 @@ impl MountedFs {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
+    }
+
+    /// Reads pages, and asks their home only for those of which there is no copy here.
+    async fn read_missing(
+        &self,
+        open: &OpenFile,
+        asker: Asker,
+        filling: &Filling,
+        read: &op::Read,
+    ) -> Answered<op::ReadData> {
+        let origin = open.origin(asker);
+        if let Some(asked) = filling.missing()
+            && let Ok(size) = u32::try_from(asked.end - asked.start)
+            && size < read.size
+        {
+            let part = op::Read { offset: asked.start, size, ..read.clone() };
+            let mut answer = open.backing.call_leased(&origin, part).await;
+            let Ok(came) = &mut answer.result else { return answer };
+            if let Some(whole) = filling.complete(&asked, &came.data)
+                && self.cache.node(open.node).is_valid(since_boot())
+            {
+                came.data = whole;
+                return answer;
+            }
+        }
+        open.backing.call_leased(&origin, read.clone()).await
     }
 
     /// One descriptor of an open was closed.
@@ -432,7 +460,19 @@ impl MountedFs {
     }
 
     /// Does what changes the data of an open file.
-    pub(super) async fn change_data<C: Call>(
+    async fn change_data<C: Call>(
+        &self,
+        open: &OpenFile,
+        asker: Asker,
+        call: C,
+    ) -> Result<C::Output, Errno> {
+        let result = self.change_at_home(open, asker, call).await;
+        self.cache.pages.changed((open.node, open.home));
+        result
+    }
+
+    /// The same for a caller who sees to the copies of its pages.
+    pub(super) async fn change_at_home<C: Call>(
         &self,
         open: &OpenFile,
         asker: Asker,
@@ -441,7 +481,6 @@ impl MountedFs {
         let own = self.change(open.node, open.home);
         let answer = open.backing.call_leased(&open.origin(asker), call).await;
         own.end(since_boot(), &answer);
-        self.cache.pages.changed((open.node, open.home));
         answer.result
     }
 

@@ -64,6 +64,8 @@ impl MountedFs {
                 self.write_stored(asker, open, pieces, first.known).await
             };
             let Err(errno) = written else { continue };
+            // The copies of its pages have it already.
+            self.cache.pages.changed(key);
             for Stored { piece, known } in run {
                 if piece.end <= kept {
                     continue;
@@ -164,6 +166,7 @@ impl MountedFs {
                     continue;
                 }
                 Err(errno) => {
+                    self.cache.pages.changed(key);
                     if logged.replace(errno) != Some(errno) {
                         note_loss(open, offset, errno);
                     }
@@ -200,13 +203,14 @@ impl MountedFs {
             None => open.bring_home(asker).await?,
         };
         let write = op::Write { pages: true, known, more, ..op::Write::new(number, offset, data) };
-        let written = self.change_data(open, asker, write).await?;
+        let written = self.change_at_home(open, asker, write).await?;
         self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
         self.cache.pages.wrote((open.node, open.home), known, written.version);
         if let Some(version) = written.version {
             self.cache.behind.knows((open.node, open.home), version);
         }
         if let Some(copy) = written.apart {
+            self.cache.pages.changed((open.node, open.home));
             self.note_conflict(open, &copy);
         }
         Ok(())

@@ -501,6 +501,18 @@ pub(super) fn apart(work: impl FnOnce() + Send + 'static) {
 // === impl Filling ===
 
 impl Filling {
+    /// What of it the home is to be asked for, since there are no copies of it.
+    pub fn missing(&self) -> Option<Range> {
+        self.pages.files.lock().get(&self.key).map(|file| file.missing(&self.fill))
+    }
+
+    /// All of it, where the home gave `data` for the part that it was `asked` for. The leases of the home must not have run out.
+    /// `None`: it is to be asked for all.
+    pub fn complete(&self, asked: &Range, data: &Bytes) -> Option<Bytes> {
+        let pieces = self.pages.files.lock().get(&self.key)?.complete(&self.fill, asked, data)?;
+        Some(pieces.concat().into())
+    }
+
     /// Ends it with the leases that the answer granted and what came. To be called before the kernel is answered. Gives it
     /// back if its data must not be used: it was answered as under a lease that has been returned since.
     pub fn end(mut self, leases: Leases, read: Option<&ReadData>) -> Result<(), Self> {

@@ -49,10 +49,12 @@ impl Taken {
 impl Pages {
     /// [`Self::spare`] without waiting. `false`: that cannot be.
     pub fn spare_at_once(self: &Arc<Self>, key: Key, attr: &Attr) -> bool {
-        let files = self.files.lock();
-        let Some(file) = files.get(&key).filter(|file| file.has_made(DataVersion::of(attr))) else {
+        let mut files = self.files.lock();
+        let Some(file) = files.get_mut(&key) else { return true };
+        if !file.has_made(DataVersion::of(attr)) {
+            file.doubt(DataVersion::of(attr));
             return true;
-        };
+        }
         let compared = file.compared.as_ref().filter(|compared| compared.attr == *attr);
         let Some(spares) = compared.map(|compared| compared.lacks_only_time) else { return false };
         drop(files);

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mfs::types::InodeNo;
+use mfs::types::{Attr, InodeNo};
 
 use super::file::{Range, Write};
 use super::{FilePages, Key, Pages};
@@ -72,9 +72,11 @@ impl Pages {
         writing
     }
 
-    /// Reads pages that were just written, for the kernel's file `ino`. The leases of its home must not have run out.
+    /// Reads pages from their copies, for the kernel's file `ino`. The leases of its home must not have run out.
     pub fn refill(&self, key: Key, ino: InodeNo, (offset, size): (u64, u32)) -> Option<Bytes> {
-        self.files.lock().get_mut(&key)?.refill(ino, &range_of(offset, size as usize))
+        let pages =
+            self.files.lock().get_mut(&key)?.refill(ino, &range_of(offset, size as usize))?;
+        Some(pages.concat().into())
     }
 
     /// This mount may have changed the data in another way. To be called before the kernel is answered.
@@ -82,9 +84,9 @@ impl Pages {
         self.change(key, FilePages::outdate);
     }
 
-    /// The same for a new length.
-    pub fn resized(&self, key: Key) {
-        self.change(key, FilePages::resize);
+    /// The same for a new length, by which the file has got these attributes.
+    pub fn resized(&self, key: Key, attr: &Attr) {
+        self.change(key, |file| file.resize(attr.size, attr.ctime));
     }
 }
 

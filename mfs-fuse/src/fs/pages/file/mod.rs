@@ -1,5 +1,6 @@
 //! `FilePages`: one file's pages in the kernel's cache, as a machine without I/O.
 
+mod copies;
 mod stale;
 mod writes;
 
@@ -11,6 +12,7 @@ use mfs::client::Returns;
 use mfs::types::{DataVersion, InodeNo, Leases};
 use tokio::sync::oneshot;
 
+use self::copies::Copies;
 use self::stale::Stale;
 pub(super) use self::writes::Write;
 use self::writes::Writes;
@@ -67,6 +69,8 @@ pub(super) struct FilePages {
     opens: usize,
     /// Writes of this mount that pass the pages by.
     writes: Writes,
+    /// What the kernel can be given without a message.
+    copies: Copies,
     /// Calls that have passed them by since it was opened last, while nobody used them.
     passes: u8,
     /// What was written back since all of it began to be dropped.
@@ -169,6 +173,7 @@ impl Default for FilePages {
             losses: 0,
             opens: 0,
             writes: Writes::default(),
+            copies: Copies::default(),
             passes: 0,
             laundered: 0,
             is_resized: false,
@@ -201,7 +206,7 @@ impl FilePages {
             self.waiting.push(sender);
             return Start::After(receiver);
         }
-        self.writes.forget(range);
+        self.copies.give(range);
         self.is_resized = false;
         self.last_fill += 1;
         self.fills.insert(self.last_fill);
@@ -225,6 +230,7 @@ impl FilePages {
                 .iter_mut()
                 .chain(&mut self.stale)
                 .for_each(|stale| stale.replace(&fill.range));
+            self.copy_fetched(fill, data);
         }
         self.settled();
         let is_wanted = !self.stale.is_empty() || self.phase == Phase::Finishing;
@@ -242,15 +248,17 @@ impl FilePages {
             let stale = self.dropping.iter_mut().chain(&mut self.stale);
             match stale.filter(|stale| stale.has(at)).max_by_key(|s| s.number) {
                 Some(stale) => {
-                    for piece in stale.base.update(at, page) {
+                    for piece in stale.base.update(at, page.clone()) {
                         let piece = piece.start + start..piece.end + start;
                         add(&mut stored, Stored { piece, known: None });
                     }
+                    self.copy_stored(at, &page, false);
                 }
                 // Under a lease, be it one that was lost, all of it is what the file is to be.
                 None => {
                     let piece = start..start + page.len();
                     add(&mut stored, Stored { piece, known: self.version });
+                    self.copy_stored(at, &page, true);
                 }
             }
         }
@@ -389,12 +397,6 @@ impl FilePages {
     pub(super) fn launder(&mut self) -> bool {
         self.laundered = self.laundered.saturating_add(1);
         self.laundered == LAUNDERED && (self.phase == Phase::Dropping || self.is_resized)
-    }
-
-    /// The kernel is about to hear that it has another length (fs/fuse/dir.c, `fuse_do_setattr`).
-    pub(super) fn resize(&mut self) {
-        (self.is_resized, self.laundered) = (true, 0);
-        self.outdate();
     }
 
     /// It is read to be kept, through one more open of the kernel's file `ino`.

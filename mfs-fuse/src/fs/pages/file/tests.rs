@@ -339,7 +339,9 @@ fn is_refilled(meanwhile: fn(&mut FilePages), afterwards: fn(&mut FilePages)) ->
     file.end_write();
     afterwards(&mut file);
     assert_eq!(file.refill(InodeNo::FIRST, &(0..8192)), None, "the second was written in part");
-    file.refill(InodeNo::FIRST, &FIRST).inspect(|page| assert_eq!(page[..], [7; PAGE])).is_some()
+    file.refill(InodeNo::FIRST, &FIRST)
+        .inspect(|pages| assert_eq!(pages.concat(), [7; PAGE]))
+        .is_some()
 }
 
 #[test]
@@ -349,7 +351,7 @@ fn what_was_written_is_given_back_once_unless_anything_came_between() {
     let events: [fn(&mut FilePages); 5] = [
         |file| _ = begun(file, FIRST),
         |file| _ = file.lost(),
-        FilePages::resize,
+        |file| file.resize(9, Timestamp::default()),
         |file| {
             file.begin_write(&(9..10));
             file.end_write();

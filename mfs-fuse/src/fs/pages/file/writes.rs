@@ -1,22 +1,12 @@
 //! `Writes`: what programs write(2) into a file of which the kernel keeps pages, as databases do that read through a mapping.
 //!
 //! The kernel does not change those pages. It drops them before it asks (fs/fuse/file.c, `fuse_direct_io`), and reads them anew at the
-//! next fault. So what was written is remembered in their place, and under their lease, until it does. No page is both here and in
-//! the kernel: nobody can have stored into one that is here.
-
-use std::collections::BTreeMap;
+//! next fault. So what was written is copied in their place (`copies`), if nothing else has happened with the pages meanwhile.
 
 use bytes::Bytes;
 use mfs::types::{DataVersion, InodeNo, Leases};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{FilePages, FillNo, PAGE, Range};
-
-/// Most pages of one file that are remembered: 8 MiB.
-const MOST: usize = 2_048;
-
-/// A permit for each page that may be remembered, of all files.
-static ROOM: Semaphore = Semaphore::const_new(8 * MOST);
+use super::{FilePages, FillNo, Range};
 
 /// Those of one file.
 #[derive(Debug, Default)]
@@ -27,14 +17,14 @@ pub(super) struct Writes {
     crossed: FillNo,
     /// How often one has begun, or anything else has happened that may have changed the file.
     events: u64,
-    /// Whole pages, by their offsets.
-    pages: BTreeMap<u64, (Box<[u8]>, SemaphorePermit<'static>)>,
 }
 
 /// One that has begun.
 #[derive(Debug)]
 pub(in crate::fs::pages) struct Write {
     offset: u64,
+    /// The copies of the pages that it changes a part of.
+    edges: Vec<(u64, Bytes)>,
     /// The last READ and the events so far, if nothing else was under way with the pages.
     alone: Option<(FillNo, u64)>,
 }
@@ -51,23 +41,9 @@ impl Writes {
         self.count > 0 || fill <= self.crossed
     }
 
-    /// Forgets the pages that have any of these bytes.
-    pub(super) fn forget(&mut self, range: &Range) {
-        let first = range.start - range.start % PAGE as u64;
-        self.pages.extract_if(first..range.end, |_, _| true).for_each(drop);
-    }
-
-    fn remember(&mut self, offset: u64, data: &[u8]) {
-        let Some(first) = offset.checked_next_multiple_of(PAGE as u64) else { return };
-        let pages = data.get((first - offset) as usize..).unwrap_or_default().chunks_exact(PAGE);
-        // Nobody has wanted the others so far.
-        if self.pages.len() + pages.len() > MOST {
-            self.pages.clear();
-        }
-        for (at, page) in (first..u64::MAX).step_by(PAGE).zip(pages) {
-            let Ok(room) = ROOM.try_acquire() else { return };
-            self.pages.insert(at, (page.into(), room));
-        }
+    /// Something has happened that may have changed the file.
+    pub(super) const fn disturb(&mut self) {
+        self.events += 1;
     }
 }
 
@@ -79,20 +55,20 @@ impl FilePages {
     pub(in crate::fs::pages) fn begin_write(&mut self, range: &Range) -> (Write, Vec<InodeNo>) {
         let numbers = if self.may_be_stored_into() { self.numbers() } else { Vec::new() };
         let is_alone = self.is_calm() && self.fills.is_empty();
+        let edges = self.copies.take(range);
         let writes = &mut self.writes;
-        writes.forget(range);
         writes.crossed = self.last_fill;
         writes.count += 1;
         writes.events += 1;
         let alone = is_alone.then_some((self.last_fill, writes.events));
-        (Write { offset: range.start, alone }, numbers)
+        (Write { offset: range.start, edges, alone }, numbers)
     }
 
     /// It has written this, or kept it back. Whether nothing else has happened with the pages meanwhile.
     pub(in crate::fs::pages) fn has_written(&mut self, write: &Write, data: &[u8]) -> bool {
         let is_alone = write.alone == Some((self.last_fill, self.writes.events));
         if is_alone {
-            self.writes.remember(write.offset, data);
+            self.copies.add_written(write.offset, data, &write.edges);
         }
         is_alone
     }
@@ -103,34 +79,13 @@ impl FilePages {
         self.writes.crossed = self.last_fill;
     }
 
-    /// A whole READ for the kernel's file `ino`, if all of its pages are remembered.
-    pub(in crate::fs::pages) fn refill(&mut self, ino: InodeNo, range: &Range) -> Option<Bytes> {
-        let pages = self.writes.pages.range(range.clone());
-        let is_whole = self.writes.pages.contains_key(&range.start)
-            && (pages.clone().count() * PAGE) as u64 == range.end - range.start;
-        if !is_whole || !self.is_calm() || !self.numbers.contains(&ino) {
-            return None;
-        }
-        let data = pages.map(|(_, (page, _))| &page[..]).collect::<Vec<_>>().concat();
-        self.writes.forget(range);
-        self.is_resized = false;
-        self.last_fill += 1;
-        Some(data.into())
-    }
-
-    /// What was written, or is being written, may not be what the file has any more.
-    pub(in crate::fs::pages) fn outdate(&mut self) {
-        self.writes.events += 1;
-        self.writes.pages.clear();
-    }
-
     /// Whether its pages are calm, and this version of it is the one that this mount has found or left.
     pub(in crate::fs::pages) fn has_made(&self, version: DataVersion) -> bool {
         self.is_calm() && self.version == Some(version)
     }
 
     /// Whether its pages are in use, are this mount's alone and are going to stay, and nothing is being written past them.
-    fn is_calm(&self) -> bool {
+    pub(super) fn is_calm(&self) -> bool {
         self.is_open()
             && self.held.contains(Leases::DATA_WRITE)
             && self.is_settled()
