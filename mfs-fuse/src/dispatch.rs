@@ -206,7 +206,8 @@ impl fuser::Filesystem for Port {
     ) {
         let (asker, ino) = (asker(r), ino(number));
         let (access, asked) = open_flags(flags.0);
-        self.open_file((asker, ino), (access, asked | self.always), self.open_reply(reply));
+        let reply = self.open_reply(reply, asker, access);
+        self.open_file((asker, ino), (access, asked | self.always), reply);
     }
 
     fn create(
@@ -222,7 +223,8 @@ impl fuser::Filesystem for Port {
         let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
         let (access, asked) = open_flags(flags);
         let (mode, how) = (permissions(mode), (access, asked | self.always));
-        self.create_file((asker, umask), (parent, name), mode, how, self.open_reply(reply));
+        let reply = self.open_reply(reply, asker, access);
+        self.create_file((asker, umask), (parent, name), mode, how, reply);
     }
 
     fn read(

@@ -16,6 +16,7 @@ mod notice;
 mod own_mount;
 mod passthrough;
 mod port;
+mod read_ahead;
 mod readers;
 mod reply;
 mod reports;

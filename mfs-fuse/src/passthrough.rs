@@ -17,11 +17,12 @@ use fuser::{BackingId, FileHandle, FopenFlags};
 use mfs::export::as_backer;
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_PASSTHROUGH_OPENS;
-use mfs::types::{Attr, InodeNo};
+use mfs::types::{Access, Attr, InodeNo};
 use rustix::fs::{AtFlags, StatxFlags};
 
 use crate::fs::handle_map::Fh;
 use crate::fs::{Believed, Keeps, Opened};
+use crate::read_ahead::ReadAhead;
 use crate::reply::{GENERATION, Reply, file_attr};
 
 /// The backing files of a mount.
@@ -46,6 +47,9 @@ struct Inner {
 pub(crate) struct OpenReply<R> {
     pub(crate) reply: R,
     pub(crate) passthrough: Arc<Passthrough>,
+    pub(crate) read_ahead: Arc<ReadAhead>,
+    /// The thread that opens, and what for.
+    pub(crate) opener: (u32, Access),
 }
 
 #[derive(Debug)]
@@ -152,7 +156,10 @@ impl Reply<Opened> for OpenReply<fuser::ReplyOpen> {
         let id = self.passthrough.pass(&opened, |file| self.reply.open_backing(file));
         match id {
             Some((id, flags)) => self.reply.opened_passthrough(handle, flags, &id),
-            None => self.reply.opened(handle, flags(opened.keeps)),
+            None => {
+                self.read_ahead.opens(self.opener);
+                self.reply.opened(handle, flags(opened.keeps));
+            }
         }
     }
 
@@ -171,6 +178,7 @@ impl Reply<((Attr, Believed), Opened)> for OpenReply<fuser::ReplyCreate> {
                 self.reply.created_passthrough(&time, &attr, GENERATION, handle, flags, &id);
             }
             None => {
+                self.read_ahead.opens(self.opener);
                 let parallel = flags(opened.keeps) & FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
                 let direct = FopenFlags::FOPEN_DIRECT_IO | parallel;
                 self.reply.created(&time, &attr, GENERATION, handle, direct);

@@ -23,6 +23,7 @@ use crate::fs::{
     AttributedPage, Believed, MountedFs, Named, Opened, OpenedDirectory, Page, Request, WriteWay,
 };
 use crate::passthrough::{OpenReply, Passthrough};
+use crate::read_ahead::ReadAhead;
 use crate::reply::{self, AttrReply, Reply};
 
 /// Most bytes that a thread which reads requests copies or allocates: as many as one write has.
@@ -36,6 +37,7 @@ pub(crate) struct Port {
     /// Which of the threads that read requests work on.
     pub(crate) turns: Turns,
     pub(crate) passthrough: Arc<Passthrough>,
+    pub(crate) read_ahead: Arc<ReadAhead>,
     /// How deep file systems may be stacked below backing files: 1; 0 where no file is given to the kernel.
     pub(crate) stack_depth: u32,
     /// What every open is given besides what it asks for itself: the mount's `sync`.
@@ -566,8 +568,9 @@ impl Port {
     }
 
     /// The answer to an open, which may give the file to the kernel.
-    pub(crate) fn open_reply<R>(&self, reply: R) -> OpenReply<R> {
-        OpenReply { reply, passthrough: self.passthrough.clone() }
+    pub(crate) fn open_reply<R>(&self, reply: R, asker: Asker, access: Access) -> OpenReply<R> {
+        let (passthrough, read_ahead) = (self.passthrough.clone(), self.read_ahead.clone());
+        OpenReply { reply, passthrough, read_ahead, opener: (asker.tid, access) }
     }
 }
 

@@ -41,9 +41,6 @@ pub const FILE_SYSTEM_TYPE: &str = "fuse.mfs";
 /// up the others.
 const MIN_READERS: usize = 4;
 
-/// How far the kernel reads ahead of a mapping, KiB. Its default of 128 is an eighth of one request.
-const READ_AHEAD_KIB: u32 = 4_096;
-
 /// How long a directory is looked up again and again that was found at a new place: another rename may be in the way,
 /// and takes as long as its home needs.
 const LONGEST_LOOK: Duration = Duration::from_secs(10);
@@ -242,13 +239,15 @@ impl KernelMount {
             runtime,
             turns: Turns::new(MIN_READERS / 2),
             passthrough: Arc::new(Passthrough::default()),
+            read_ahead: Arc::default(),
             stack_depth: if place.backing_files && !sync { STACK_DEPTH } else { 0 },
             always: if sync { OpenFlags::SYNC | OpenFlags::DSYNC } else { OpenFlags::empty() },
         };
         let (fs, passthrough) = (Arc::clone(&port.fs), Arc::clone(&port.passthrough));
-        let mut notices = None;
+        let (read_ahead, mut notices) = (Arc::clone(&port.read_ahead), None);
         let mount = Self::of(port, place, |Notifying { device, own, kept }| {
             notices = device.try_clone().ok();
+            read_ahead.serve(own.connection);
             fs.serve_names(Arc::new(KernelNames { own: own.clone() }));
             let inodes = Arc::clone(&fs.inodes);
             let pages = KernelPages { device, own, inodes, kept };
@@ -290,7 +289,6 @@ impl KernelMount {
         let session = Session::from_fd(contained, device, SessionACL::All, config)
             .map_err(MountError::Handshake)
             .map_err(detach)?;
-        set_read_ahead(&own);
         let kept = guardian.as_deref().map(Guardian::table);
         notify_by(Notifying { device: other.into(), own: own.clone(), kept });
         let readers = std::thread::Builder::new()
@@ -374,14 +372,6 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Raises the read-ahead of the mount.
-fn set_read_ahead(own: &OwnMount) {
-    let knob = format!("/sys/class/bdi/0:{}/read_ahead_kb", own.connection);
-    if let Err(error) = std::fs::write(&knob, READ_AHEAD_KIB.to_string()) {
-        tracing::debug!(%knob, %error, "the read-ahead stays at the kernel's default");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -402,6 +392,7 @@ mod tests {
             runtime: runtime.handle().clone(),
             turns: Turns::new(1),
             passthrough: Arc::new(Passthrough::default()),
+            read_ahead: Arc::default(),
             stack_depth: 0,
             always: OpenFlags::empty(),
         };

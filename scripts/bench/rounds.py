@@ -878,6 +878,21 @@ def steps(directory, _inputs):
             path.unlink()
 
 
+def around(directory, _inputs):
+    """A file of 128 MiB that is mapped through an open for writing, which makes the kernel drop all its pages; and opens of both kinds."""
+    path, dice, pages = Path(directory, "f"), random.Random(1), range(0, 128 << 20, mmap.PAGESIZE)
+    def load(offsets):
+        with open(path, "r+b", buffering=0) as file, mmap.mmap(file.fileno(), 0) as mapped:
+            assert not any(mapped[at] for at in offsets)
+    path.write_bytes(bytes(128 << 20))
+    for count, times in ((5, 20), (50, 3), (len(pages), 1)):
+        yield f"open, map, load {count:,} pages in no order", growth.each(load, [dice.sample(pages, count) for _ in range(times)])
+    yield "open, map, load all in order", growth.each(load, [pages])
+    path.write_bytes(b"small")
+    yield "open a small file to write, then to read", growth.each(lambda _: [os.close(os.open(path, way)) for way in (os.O_RDWR, os.O_RDONLY)], range(500))
+    path.unlink()
+
+
 def afterwards(directory, inputs):
     """What a reading, a listing or a change leaves for the next program."""
     if not os.listdir(directory):
@@ -969,7 +984,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered, "watched": watched,
-    "steps": steps, "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
+    "steps": steps, "around": around, "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,

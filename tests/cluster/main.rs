@@ -44,6 +44,7 @@ mod power_cut;
 mod preloads;
 mod programs;
 mod ranks;
+mod read_around;
 mod recalls;
 mod remembered;
 mod requests;

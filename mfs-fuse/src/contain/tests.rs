@@ -155,6 +155,7 @@ impl Mounted {
             runtime: runtime.handle().clone(),
             turns: Turns::new(1),
             passthrough: Arc::new(Passthrough::default()),
+            read_ahead: Arc::default(),
             stack_depth: 0,
             always: mfs::types::OpenFlags::empty(),
         };

@@ -187,7 +187,10 @@ impl MountedFs {
         // What is used directly the kernel keeps once, for everybody.
         let pages = pages && matches!(open.backing, Backing::Remote(_));
         let read = op::Read { open: open.bring_home(asker).await?, offset, size, pages };
-        let result = if pages {
+        let result = if pages && reader.is_none() && open.access.writes() {
+            let beside = self.read_beside((fh, open), (offset, size));
+            tokio::join!(self.fill(open, asker, read), beside).0
+        } else if pages {
             self.fill(open, asker, read).await
         } else {
             self.pass_pages(open);

@@ -36,6 +36,9 @@ const MARK: u64 = 1 << 63;
 /// How long a reading waits until the kernel has been told. Opening may wait for a recall, and that for the page being read.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// Bytes that the kernel is told of at a time.
+const ADVISED: usize = 4 << 20;
+
 /// Those that are under way.
 #[derive(Debug, Default)]
 pub(super) struct Preloads {
@@ -53,7 +56,7 @@ struct Inner {
 struct Preload {
     /// The program's open.
     reader: Fh,
-    /// None if it is to write back.
+    /// None if it is to write back, or to read beside a mapping that may be stored into.
     fetches: Vec<Fetch>,
     /// What has come of them, by where they begin.
     stretches: HashMap<u64, Arc<Stretch>>,
@@ -77,6 +80,22 @@ impl MountedFs {
         self.advise(open, (Advice::WillNeed, ranges), fetches).await
     }
 
+    /// Has the kernel begin to read more than these bytes for a mapping of an open for writing, if that is worth it. To be awaited as
+    /// [`Self::preload`] is.
+    pub(super) async fn read_beside(
+        self: &Arc<Self>,
+        (fh, open): (Fh, &OpenFile),
+        read: (u64, u32),
+    ) {
+        let Some(wider) = self.cache.pages.widen((open.node, open.home), read) else { return };
+        // The kernel takes no more with one advice than it reads ahead (mm/readahead.c, `force_page_cache_ra`).
+        let pieces = wider
+            .clone()
+            .step_by(ADVISED)
+            .map(|at| at..wider.end.min(at.saturating_add(ADVISED as u64)));
+        self.advise((open.ino, fh), (Advice::WillNeed, pieces.collect()), Vec::new()).await;
+    }
+
     /// Has the kernel begin to write back all pages after those of a WRITE, which end at `end`, if it is dropping many that were
     /// changed: by itself it takes a round trip for each (fs/fuse/file.c, `fuse_launder_folio`).
     ///
@@ -89,8 +108,8 @@ impl MountedFs {
         }
     }
 
-    /// The kernel asks for attributes. If that is for the open of `write_rest` it is to drop the answer, as it does when it
-    /// was told to ask again: for a new time of modification it would drop the pages itself, and wait for that WRITE.
+    /// The kernel asks for attributes. If that is for the open of `write_rest` or `read_beside` it is to drop the answer, as it does
+    /// when it was told to ask again: for a new time of modification it would drop the pages itself, and wait for their request.
     pub fn outdate_own_look(&self, asker: Asker, ino: InodeNo) {
         let writes = |preload: &Preload| preload.fetches.is_empty();
         if self.preloads.inner.lock().opening.get(&asker.tid).is_some_and(writes) {

@@ -40,6 +40,7 @@ use rustix::fs::Advice;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 pub use self::base::{PAGE, Stored};
+pub use self::file::NARROW;
 use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
 use self::locked::Locked;
 pub use self::own_times::Taken;

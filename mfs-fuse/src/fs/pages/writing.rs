@@ -79,6 +79,11 @@ impl Pages {
         Some(pages.concat().into())
     }
 
+    /// The home is asked for these bytes for a mapping of an open for writing. What the kernel is to read beside them.
+    pub fn widen(&self, key: Key, (offset, size): (u64, u32)) -> Option<Range> {
+        self.files.lock().get_mut(&key)?.widen(&range_of(offset, size as usize))
+    }
+
     /// This mount may have changed the data in another way. To be called before the kernel is answered.
     pub fn changed(&self, key: Key) {
         self.change(key, FilePages::outdate);

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use mfs::types::{DataVersion, InodeNo, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{FilePages, Fill, FillNo, PAGE, Range};
+use super::{FilePages, Fill, FillNo, PAGE, Range, Widening};
 
 /// Most pages of a file of which only what is written is copied: 8 MiB.
 const MOST_WRITTEN: usize = 2_048;
@@ -44,6 +44,11 @@ pub(super) struct Copies {
 // === impl Copies ===
 
 impl Copies {
+    /// Whether the file was fetched twice over.
+    pub(super) const fn stay(&self) -> bool {
+        self.stay
+    }
+
     /// Forgets the pages that have any of these bytes.
     pub(super) fn forget(&mut self, range: &Range) {
         let first = range.start - range.start % PAGE as u64;
@@ -203,6 +208,7 @@ impl FilePages {
     pub(in crate::fs::pages) fn outdate(&mut self) {
         self.writes.disturb();
         self.copies = Copies { outdated: self.last_fill, ..Copies::default() };
+        self.widening = Widening::default();
     }
 }
 

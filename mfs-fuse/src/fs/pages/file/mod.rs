@@ -2,6 +2,7 @@
 
 mod copies;
 mod stale;
+mod widening;
 mod writes;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,8 @@ use tokio::sync::oneshot;
 
 use self::copies::Copies;
 use self::stale::Stale;
+pub use self::widening::NARROW;
+use self::widening::Widening;
 pub(super) use self::writes::Write;
 use self::writes::Writes;
 use super::base::{PAGE, Stored, add};
@@ -71,6 +74,7 @@ pub(super) struct FilePages {
     writes: Writes,
     /// What the kernel can be given without a message.
     copies: Copies,
+    widening: Widening,
     /// Calls that have passed them by since it was opened last, while nobody used them.
     passes: u8,
     /// What was written back since all of it began to be dropped.
@@ -174,6 +178,7 @@ impl Default for FilePages {
             opens: 0,
             writes: Writes::default(),
             copies: Copies::default(),
+            widening: Widening::default(),
             passes: 0,
             laundered: 0,
             is_resized: false,
