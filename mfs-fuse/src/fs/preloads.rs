@@ -88,6 +88,8 @@ impl MountedFs {
         read: (u64, u32),
     ) {
         let Some(wider) = self.cache.pages.widen((open.node, open.home), read) else { return };
+        // Nobody may be waiting for that reading, so close(2) waits: the mount is busy until this is over.
+        let _beside = open.beside.read().await;
         // The kernel takes no more with one advice than it reads ahead (mm/readahead.c, `force_page_cache_ra`).
         let pieces = wider
             .clone()
