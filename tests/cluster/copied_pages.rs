@@ -69,11 +69,11 @@ os.fsync(f); open('/mfs/n2/data/own', 'wb').write(os.pread(own, 1 << 24, 0))";
 fn what_others_write_is_loaded() {
     let cluster = Setup::nodes(3).up();
     let program = format!(
-        "{BEGIN}anew()[:4] = b'xxxx'; anew()[:]; print('begun', flush=True); input(); os.fstat(f); print(anew()[:4])"
+        "{BEGIN}anew()[:4] = b'xxxx'; anew()[:]; print('begun', flush=True); input(); print({{anew()[:4] for _ in range(4)}})"
     );
     for other in [3, 2] {
         let write = || drop(cluster.node(other).run("printf yy 1<>/mfs/n2/data/f"));
-        assert_eq!(cluster.node(1).run_paused(&program, &[], write), "b'yyxx'", "n{other}");
+        assert_eq!(cluster.node(1).run_paused(&program, &[], write), "{b'yyxx'}", "n{other}");
     }
 }
 
@@ -85,7 +85,7 @@ fn a_store_that_found_no_room_at_home_is_not_loaded_again() {
         .run("mount -t tmpfs -o size=64k small /data && head -c 64k /dev/zero >/data/all");
     let program = "
 try: m = anew(); m[0] = 1; m.flush(); os.fsync(f)
-except OSError: assert anew()[0] == 0
+except OSError: m.madvise(mmap.MADV_DONTNEED); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_DONTNEED); assert m[0] == 0
 else: assert False";
     run(&cluster, program);
 }
