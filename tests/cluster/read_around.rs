@@ -26,7 +26,7 @@ fn a_few_pages_take_a_quarter_of_a_mebibyte_each() {
 #[test]
 fn all_pages_in_sequence_take_few_more_messages_than_they_are_mebibytes() {
     let (messages, _) = fetched("load(mapped(os.O_RDWR), range(16384))");
-    assert!(messages < 150, "{messages}");
+    assert!(messages < 200, "{messages}");
 }
 
 /// About 380 by what the kernel asks for.

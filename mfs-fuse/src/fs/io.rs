@@ -295,7 +295,7 @@ impl MountedFs {
     ) -> Result<(), Errno> {
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
-        drop(open.beside.write().await);
+        drop(open.beside.lock().await);
         if self.keeps_locks(asker, open.ino, owner).await {
             return Ok(());
         }

@@ -354,7 +354,7 @@ impl MountedFs {
         let Some(open) = handle.as_open() else { return false };
         let is_own = matches!(open.backing, Backing::Local(_));
         self.cache.behind.unlock((open.node, open.home), owner);
-        if self.handles.may_lock(open.ino, owner) || open.beside.try_write().is_err() {
+        if self.handles.may_lock(open.ino, owner) || open.beside.try_lock().is_err() {
             return false;
         }
         if open.access.writes() {

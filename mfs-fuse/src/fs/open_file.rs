@@ -66,8 +66,8 @@ pub struct OpenFile {
     pub writes_behind: bool,
     /// How often it was read without a lease, if it is such that it could have one.
     pub unleased_reads: Option<AtomicU32>,
-    /// Held for reading while the mount has the file open itself, to read beside a mapping of this.
-    pub beside: tokio::sync::RwLock<()>,
+    /// Held while the mount has the file open itself, to read beside a mapping of this.
+    pub beside: tokio::sync::Mutex<()>,
     /// The times of the file when it was read last and that could have changed the first of them: of the last access,
     /// of data and of attributes.
     read_at: Mutex<Option<[Timestamp; 3]>>,
@@ -189,7 +189,7 @@ impl OpenFile {
             asks_for_sync: None,
             writes_behind: false,
             unleased_reads: None,
-            beside: tokio::sync::RwLock::default(),
+            beside: tokio::sync::Mutex::default(),
             read_at,
             described,
             locker: Mutex::default(),

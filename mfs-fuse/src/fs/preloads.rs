@@ -88,8 +88,8 @@ impl MountedFs {
         read: (u64, u32),
     ) {
         let Some(wider) = self.cache.pages.widen((open.node, open.home), read) else { return };
-        // Nobody may be waiting for that reading, so close(2) waits: the mount is busy until this is over.
-        let _beside = open.beside.read().await;
+        // Two would take the pages by turns, a few for a message. And close(2) waits: the mount is busy until this is over.
+        let Ok(_turn) = tokio::time::timeout(PATIENCE, open.beside.lock()).await else { return };
         // The kernel takes no more with one advice than it reads ahead (mm/readahead.c, `force_page_cache_ra`).
         let pieces = wider
             .clone()

@@ -15,6 +15,9 @@ const SPAN: u64 = 4 << 20;
 /// Bytes that are read ahead of who reads in sequence. The wire rests for a round trip after each time.
 const AHEAD: u64 = 4 * SPAN;
 
+/// Readings that are no farther apart follow each other: the threads that take them overtake each other.
+const NEAR: u64 = 3 * NARROW;
+
 /// Most spans that are remembered.
 const MOST_SPANS: usize = 4_096;
 
@@ -37,11 +40,14 @@ impl Widening {
     /// What is to be read beside these bytes. `is_dropped`: the kernel does not keep pages for long.
     fn beside(&mut self, read: &Range, is_dropped: bool) -> Option<Range> {
         // The kernel had begun with it by itself.
-        if self.ahead.contains(&read.start) && read.end < self.ahead.end {
+        if !self.ahead.is_empty()
+            && read.start.saturating_add(NEAR) >= self.ahead.start
+            && read.end < self.ahead.end
+        {
             return None;
         }
         let length = read.end - read.start;
-        let follows = read.start.abs_diff(self.ahead.end) <= NARROW;
+        let follows = read.start.abs_diff(self.ahead.end) <= NEAR;
         self.run = if follows { self.run + length } else { 0 };
         self.fetched += length;
         self.ahead = read.end..read.end;
@@ -53,8 +59,11 @@ impl Widening {
             self.begun.clear();
         }
         let span = read.start - read.start % SPAN;
-        let is_dense = !self.begun.insert(span) && self.fetched > SPAN && !is_dropped;
-        is_dense.then(|| span..span.saturating_add(SPAN))
+        if self.begun.insert(span) || self.fetched <= SPAN || is_dropped {
+            return None;
+        }
+        self.begun.remove(&span);
+        Some(span..span.saturating_add(SPAN))
     }
 }
 
@@ -87,6 +96,13 @@ mod tests {
         let offsets = (0..18).map(|n| n * NARROW).chain([SPAN + AHEAD]);
         let second = SPAN + AHEAD + NARROW;
         assert_eq!(beside(offsets, true), [SPAN..SPAN + AHEAD, second..second + AHEAD]);
+    }
+
+    #[test]
+    fn readings_that_overtake_each_other_are_in_sequence() {
+        let swapped = (0..9).flat_map(|pair| [2 * pair + 2, 2 * pair + 1]);
+        let wider = beside([0].into_iter().chain(swapped).map(|n| n * NARROW), false);
+        assert!(matches!(&wider[..], [ahead] if ahead.end - ahead.start == AHEAD), "{wider:?}");
     }
 
     #[test]
