@@ -80,9 +80,10 @@ signal.alarm(30); lockf(f, LOCK_EX)";
     while_stopped(&cluster, program);
 }
 
+/// On Linux 6.18 no signal ends that close(2) before the writing back of its page has timed out.
 #[test]
 fn locks_through_two_opens_go_with_the_last_though_closing_has_failed() {
-    let cluster = Setup::nodes(2).patient().up();
+    let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=3").patient().up();
     let program = "if not os.fork():
     files = [os.open('f', os.O_CREAT | os.O_RDWR) for _ in range(2)]
     for at, f in enumerate(files): lockf(f, LOCK_EX, 1, at); tell(f)
