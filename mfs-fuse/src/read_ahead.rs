@@ -19,10 +19,7 @@ use mfs::clock::since_boot;
 use mfs::sync::Mutex;
 use mfs::types::Access;
 
-use crate::fs::pages::NARROW;
-
-/// Bytes for opens that only read. The kernel's default of 128 KiB is an eighth of one request.
-const WIDE: u64 = 4 << 20;
+use crate::fs::pages::{NARROW, WIDE};
 
 /// A thread whose open was answered is taken to have run after so long.
 const WAKING: Duration = Duration::from_millis(10);

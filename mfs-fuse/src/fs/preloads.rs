@@ -26,7 +26,7 @@ use tokio::sync::OnceCell;
 
 use super::cache::Fetch;
 use super::handle_map::{Fh, OpenFile};
-use super::pages::PAGE;
+use super::pages::{PAGE, WIDE};
 use super::process::Asker;
 use super::{Keeps, MountedFs, Opened};
 
@@ -35,9 +35,6 @@ const MARK: u64 = 1 << 63;
 
 /// How long a reading waits until the kernel has been told. Opening may wait for a recall, and that for the page being read.
 const PATIENCE: Duration = Duration::from_secs(1);
-
-/// Bytes that the kernel is told of at a time.
-const ADVISED: usize = 4 << 20;
 
 /// Those that are under way.
 #[derive(Debug, Default)]
@@ -93,8 +90,8 @@ impl MountedFs {
         // The kernel takes no more with one advice than it reads ahead (mm/readahead.c, `force_page_cache_ra`).
         let pieces = wider
             .clone()
-            .step_by(ADVISED)
-            .map(|at| at..wider.end.min(at.saturating_add(ADVISED as u64)));
+            .step_by(WIDE as usize)
+            .map(|at| at..wider.end.min(at.saturating_add(WIDE)));
         self.advise((open.ino, fh), (Advice::WillNeed, pieces.collect()), Vec::new()).await;
     }
 

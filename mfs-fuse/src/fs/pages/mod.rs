@@ -40,8 +40,8 @@ use rustix::fs::Advice;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 pub use self::base::{PAGE, Stored};
-pub use self::file::NARROW;
 use self::file::{FilePages, Fill, Forgone, Range, Start, Step};
+pub use self::file::{NARROW, WIDE};
 use self::locked::Locked;
 pub use self::own_times::Taken;
 pub use self::unused::Unused;

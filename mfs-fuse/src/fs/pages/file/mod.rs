@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 
 use self::copies::Copies;
 use self::stale::Stale;
-pub use self::widening::NARROW;
 use self::widening::Widening;
+pub use self::widening::{NARROW, WIDE};
 pub(super) use self::writes::Write;
 use self::writes::Writes;
 use super::base::{PAGE, Stored, add};

@@ -6,11 +6,14 @@ use foldhash::HashSet;
 
 use super::{FilePages, Range};
 
-/// Bytes that the kernel reads at a time.
+/// Bytes that the kernel reads at a time for opens that only read. Its default of 128 KiB is an eighth of one request.
+pub const WIDE: u64 = 4 << 20;
+
+/// The same for opens that write, too.
 pub const NARROW: u64 = 256 << 10;
 
 /// So many bytes are read as the kernel asks, and then so many at a time.
-const SPAN: u64 = 4 << 20;
+const SPAN: u64 = WIDE;
 
 /// Bytes that are read ahead of who reads in sequence. The wire rests for a round trip after each time.
 const AHEAD: u64 = 4 * SPAN;

@@ -59,7 +59,7 @@ impl FilePages {
         let writes = &mut self.writes;
         writes.crossed = self.last_fill;
         writes.count += 1;
-        writes.events += 1;
+        writes.disturb();
         let alone = is_alone.then_some((self.last_fill, writes.events));
         (Write { offset: range.start, edges, alone }, numbers)
     }
