@@ -18,7 +18,7 @@ fn fetched(cluster: &Cluster) -> u64 {
     cluster.node(1).mount_figures()["mfs_client_read_bytes_total"].as_u64().expect("a count")
 }
 
-/// Without copies it is 200 times.
+/// Without copies each step would fetch it.
 #[test]
 fn a_file_that_grows_by_200_steps_is_fetched_a_few_times() {
     let cluster = Setup::nodes(2).up();

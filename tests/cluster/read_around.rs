@@ -24,12 +24,12 @@ fn a_few_pages_take_a_quarter_of_a_mebibyte_each() {
 
 /// They are 256 at least by what the kernel asks for.
 #[test]
-fn all_pages_in_sequence_take_few_more_messages_than_they_are_mebibytes() {
+fn all_pages_in_sequence_take_few_messages() {
     let (messages, _) = fetched("load(mapped(os.O_RDWR), range(16384))");
-    assert!(messages < 200, "{messages}");
+    assert!(messages < 150, "{messages}");
 }
 
-/// About 380 by what the kernel asks for.
+/// They are 256 at least, too.
 #[test]
 fn all_pages_in_no_order_take_few_messages_too() {
     let pages = "random.Random(1).sample(range(16384), 16384)";

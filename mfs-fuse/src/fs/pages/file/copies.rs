@@ -330,6 +330,13 @@ mod tests {
     }
 
     #[test]
+    fn no_more_of_a_file_is_copied_than_64_mebibytes() {
+        let mut copies = Copies::default();
+        copies.add(0, &vec![0; 65 << 20]);
+        assert_eq!(copies.pages.len() * PAGE, 64 << 20);
+    }
+
+    #[test]
     fn the_home_is_asked_for_what_is_missing() {
         let mut file = copied();
         file.copies.forget(&page(1));
