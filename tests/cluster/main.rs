@@ -23,6 +23,7 @@ mod features;
 mod figures;
 mod forming;
 mod frozen;
+mod hard;
 mod held;
 mod images;
 mod kept_locks;

@@ -1,5 +1,6 @@
 //! A home that stands still for a moment: what has gathered meanwhile, or was given up, is done in order afterwards.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use mfs_tests::{Cluster, Setup, eventually};
@@ -47,8 +48,12 @@ fn run_until_asked(
     let n1 = cluster.node(1);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            eventually("it has asked", LONG, || n1.try_run("test -e /tmp/asked").status.success());
+            let has_asked = || n1.try_run("test -e /tmp/asked").status.success();
+            let waited =
+                catch_unwind(AssertUnwindSafe(|| eventually("it has asked", LONG, has_asked)));
+            // Also if it has not: under `hard` the program would never end.
             asked();
+            waited.unwrap();
         });
         n1.run_paused(program, &[], paused);
     });

@@ -1,6 +1,8 @@
 //! `Backlog`: what programs have stored through mappings and could not be written, since the file's home was out
 //! of reach. It is written when the home is back, in order, and before anything of the file is read.
 //!
+//! With `hard` nothing is given up, and what waits is in `early` instead. Who asks or waits here does so for both.
+//!
 //! Not here: what becomes of it at the home (`write_back`).
 //!
 //! Lock order: `Backlog::inner` is a leaf.
@@ -17,10 +19,11 @@ use mfs::types::op::MAX_IO;
 use mfs::types::{DataVersion, InodeNo, Leases, NodeId};
 use tokio::sync::oneshot;
 
+use super::early::{Early, Recall, Ticket};
 use super::handle_map::Handle;
 
 /// Most bytes of all files.
-const LIMIT: usize = 256 << 20;
+pub(super) const LIMIT: usize = 256 << 20;
 
 /// A file by its home and its number there.
 pub(super) type Key = (NodeId, InodeNo);
@@ -29,6 +32,7 @@ pub(super) type Key = (NodeId, InodeNo);
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     inner: Mutex<Inner>,
+    pub(super) early: Early,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +49,7 @@ struct File {
     /// Who waits until there is nothing left; dropped, they wake.
     waiting: Vec<oneshot::Sender<()>>,
     /// What is given back then.
-    recalls: Vec<(u64, Leases, Returns)>,
+    recalls: Vec<Recall>,
 }
 
 /// Bytes that are to be written.
@@ -67,12 +71,24 @@ pub(super) struct Full;
 impl Backlog {
     /// Whether something of the file waits.
     pub(super) fn has(&self, key: Key) -> bool {
+        // In this order: what ends there may have left pieces.
+        self.early.has(key) || self.has_pieces(key)
+    }
+
+    /// The same without what is `early`, for that itself and for what it waits for.
+    pub(super) fn has_pieces(&self, key: Key) -> bool {
         self.inner.lock().files.contains_key(&key)
     }
 
     /// Whether something of any file of a node does.
     pub(super) fn has_of(&self, node: NodeId) -> bool {
-        self.inner.lock().files.keys().any(|(home, _)| *home == node)
+        self.files().iter().any(|(home, _)| *home == node)
+    }
+
+    fn files(&self) -> Vec<Key> {
+        let mut files = self.early.files();
+        files.extend(self.inner.lock().files.keys());
+        files
     }
 
     /// Takes in what is to be written after all else of the file. Whether it is the first, so that somebody must
@@ -120,16 +136,30 @@ impl Backlog {
         !is_last
     }
 
+    /// A write-back that was answered early is over.
+    pub(super) fn end_early(&self, key: Key, ticket: Ticket) {
+        for (recall, leases, returns) in self.early.end(ticket) {
+            self.give_back(key, recall, leases, &returns);
+        }
+    }
+
     /// Gives leases on a file back as soon as nothing of it is left, which may be now.
     pub(super) fn give_back(&self, key: Key, recall: u64, leases: Leases, returns: &Returns) {
+        let Some(waiting) = self.early.hold(key, (recall, leases, returns.clone())) else { return };
         if let Some(file) = self.inner.lock().files.get_mut(&key) {
-            return file.recalls.push((recall, leases, returns.clone()));
+            return file.recalls.push(waiting);
         }
         returns.give_back(recall, vec![(key.1, leases)]);
     }
 
     /// Waits until nothing of the file is left.
     pub(super) async fn settle(&self, key: Key) {
+        self.early.settle(key).await;
+        self.settle_pieces(key).await;
+    }
+
+    /// Waits as long as [`Self::has_pieces`].
+    pub(super) async fn settle_pieces(&self, key: Key) {
         let waits = {
             let mut inner = self.inner.lock();
             let Some(file) = inner.files.get_mut(&key) else { return };
@@ -142,18 +172,18 @@ impl Backlog {
 
     /// Waits until nothing of any file is left.
     pub(super) async fn settle_all(&self) {
-        let files: Vec<Key> = self.inner.lock().files.keys().copied().collect();
-        for key in files {
+        for key in self.files() {
             self.settle(key).await;
         }
     }
 
     /// Takes in nothing any more, and lets go of all that is there. How many bytes that were.
     pub(super) fn end(&self) -> usize {
+        let early = self.early.bytes();
         let mut inner = self.inner.lock();
         inner.ended = true;
         inner.files.clear();
-        std::mem::take(&mut inner.bytes)
+        early + std::mem::take(&mut inner.bytes)
     }
 }
 

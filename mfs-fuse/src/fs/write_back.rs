@@ -4,12 +4,14 @@
 //! whether others have changed the file since: then the bytes are in a conflict copy there, and each open for
 //! writing that the file has here is told EIO by fsync(2) or close(2) (`conflicts`).
 //!
-//! While the home is out of reach it is kept here (`backlog`), and fsync(2) and close(2) say so.
+//! While the home is out of reach it is kept here (`backlog`, `early`), and fsync(2) and close(2) say so.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{Either, maybe_done, select};
 use mfs::clock::since_boot;
 use mfs::telemetry::metrics::MOUNT_WRITES_APART;
 use mfs::types::op;
@@ -18,6 +20,7 @@ use mfs::wire::features;
 
 use super::MountedFs;
 use super::backlog::{Full, Key, Piece};
+use super::early::wait_for;
 use super::gathering::MOST_GATHERED;
 use super::handle_map::{Fh, Handle, OpenFile};
 use super::pages::{PAGE, Stored};
@@ -26,6 +29,15 @@ use super::write_behind::unless_killed;
 
 /// How long it is waited before a node that is out of reach is asked again.
 pub(super) const RETRY: Duration = Duration::from_millis(500);
+
+/// Why a write-back is answered before it is done.
+#[derive(Debug, PartialEq, Eq)]
+enum Late {
+    /// Its home does not answer.
+    Overdue,
+    /// Another of its file is overdue.
+    Following,
+}
 
 // === impl MountedFs ===
 
@@ -40,10 +52,87 @@ impl MountedFs {
     ) -> Result<u32, Errno> {
         let open = handle.as_open().ok_or(Errno::IsDir)?;
         let key = (open.node, open.home);
-        self.write_kept_for(asker, key, None).await?;
+        if self.terms().hard {
+            Box::pin(self.write_back_hard(asker, (fh, handle), key, offset, data)).await?;
+        } else {
+            self.write_kept_for(asker, key, None).await?;
+            let stored = self.cache.pages.stored(key, offset, data);
+            self.write_runs(asker, (fh, handle), offset, data, &stored).await?;
+        }
+        // The kernel is told of no error: what it has written is kept, and whom it would tell is not known.
+        u32::try_from(data.len()).map_err(|_| Errno::Inval)
+    }
+
+    /// Never gives up, but lets the kernel go on when the home is overdue, as long as there is room (`early`).
+    async fn write_back_hard(
+        self: &Arc<Self>,
+        asker: Asker,
+        (fh, handle): (Fh, &Arc<Handle>),
+        key: Key,
+        offset: u64,
+        data: &Bytes,
+    ) -> Result<(), Errno> {
+        let bytes = offset..offset.saturating_add(data.len() as u64);
+        let (fs, before) = (Arc::clone(self), self.backlog.early.before(key, &bytes));
+        let turn = async move {
+            wait_for(before).await;
+            fs.write_kept(key).await;
+        };
+        let mut turn = Box::pin(maybe_done(turn));
+        let mut late = pin!(maybe_done(self.wait_until_late(key)));
+        select(&mut turn, &mut late).await;
+        // While the kernel waits: afterwards the pages may be dropped, and with them what is known of them.
+        let stored = self.cache.pages.stored(key, offset, data);
+        let (fs, own, data) = (Arc::clone(self), Arc::clone(handle), data.clone());
+        let mut writing = Box::pin(async move {
+            turn.await;
+            fs.write_runs(asker, (fh, &own), offset, &data, &stored).await
+        });
+        if let Either::Left((written, _)) = select(&mut writing, &mut late).await {
+            return written;
+        }
+        let is_overdue = late.take_output() == Some(Late::Overdue);
+        let Ok(ticket) = self.backlog.early.add(key, &bytes, is_overdue) else {
+            return writing.await;
+        };
+        let fs = Arc::clone(self);
+        tokio::spawn(async move {
+            if let Err(errno) = writing.await {
+                fs.conflicts.owe(key, fs.handles.writers_of(key.0, key.1), errno);
+            }
+            fs.backlog.end_early(key, ticket);
+        });
+        Ok(())
+    }
+
+    /// Waits for as long as a write-back is waited for without `hard`: `timeo`, unless the home has fallen silent.
+    async fn wait_until_late(&self, key: Key) -> Late {
+        let (home, until) = (self.cache.node(key.0), since_boot() + self.terms().timeo);
+        loop {
+            let now = since_boot();
+            if now >= until || home.is_granting() && !home.is_valid(now) {
+                return Late::Overdue;
+            }
+            if self.backlog.early.is_overdue(key) {
+                return Late::Following;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Writes what was `stored` of a piece of a file, or has it wait in the backlog.
+    async fn write_runs(
+        self: &Arc<Self>,
+        asker: Asker,
+        (fh, handle): (Fh, &Arc<Handle>),
+        offset: u64,
+        data: &Bytes,
+        stored: &[Stored],
+    ) -> Result<(), Errno> {
+        let open = handle.as_open().ok_or(Errno::IsDir)?;
+        let key = (open.node, open.home);
         // Up to where it has gone into the backlog.
         let mut kept = 0;
-        let stored = self.cache.pages.stored(key, offset, data);
         // Of pages without a lease each changed number is a piece.
         let most = self.most_pieces(open.node);
         let runs = stored.chunk_by(|a, b| a.known.is_none() && b.known.is_none());
@@ -54,7 +143,7 @@ impl MountedFs {
                 data: data.slice(piece.clone()),
             };
             // After what waits, or that would undo it; nor is the home waited for twice.
-            let waits = if first.known.is_some() { self.backlog.has(key) } else { kept > 0 };
+            let waits = if first.known.is_some() { self.backlog.has_pieces(key) } else { kept > 0 };
             let written = if waits {
                 Err(Errno::HostDown)
             } else if let Some(known) = first.known.filter(|_| first.piece.len() <= MOST_GATHERED) {
@@ -83,8 +172,7 @@ impl MountedFs {
                 )?;
             }
         }
-        // The kernel is told of no error: what it has written is kept, and whom it would tell is not known.
-        u32::try_from(data.len()).map_err(|_| Errno::Inval)
+        Ok(())
     }
 
     /// Has the kernel write back the pages of a file that programs have stored into. Its home asks only other mounts for that.
@@ -96,7 +184,8 @@ impl MountedFs {
         if pages.may_be_stored_into(key) {
             unless_killed(asker, pages.empty(key)).await?;
         }
-        unless_killed(asker, pages.settle(key)).await
+        unless_killed(asker, pages.settle(key)).await?;
+        unless_killed(asker, self.backlog.early.settle(key)).await
     }
 
     /// Waits until what of the file could not be written is.
@@ -138,8 +227,15 @@ impl MountedFs {
         }
     }
 
-    pub(super) async fn settle_file(&self, key: Key) -> Result<(), Errno> {
-        let settled = self.backlog.settle(key);
+    async fn settle_file(&self, key: Key) -> Result<(), Errno> {
+        self.within_terms(self.backlog.settle(key)).await
+    }
+
+    /// Waits as long as the mount says.
+    pub(super) async fn within_terms(
+        &self,
+        settled: impl Future<Output = ()>,
+    ) -> Result<(), Errno> {
         if self.terms().hard {
             settled.await;
             return Ok(());

@@ -62,7 +62,8 @@ impl MountedFs {
         };
         parts.push(rest);
         // After what waits for the home to be back, or that would undo it. What is set cannot wait there.
-        let waits = self.backlog.has(key) && (!sets || self.settle_file(key).await.is_err());
+        let waits = self.backlog.has_pieces(key)
+            && (!sets || self.within_terms(self.backlog.settle_pieces(key)).await.is_err());
         let began = since_boot();
         let answers =
             if waits { Vec::new() } else { write_all(open, nobody, leading, closing).await };

@@ -1,0 +1,88 @@
+//! Mounts with `hard`, whose home stands still while pages are to be written back: programs can be killed, and nothing is given up.
+
+use std::time::Duration;
+
+use mfs_tests::{Cluster, Setup, eventually};
+
+use crate::stopped::while_stopped;
+
+/// `write_back` returns when the kernel has its answers, and asks the mount for nothing else (sync_file_range(2)).
+const MAPPED: &str = "
+def write_back(): assert not ctypes.CDLL(None).sync_file_range(f, ctypes.c_long(0), ctypes.c_long(0), 7)
+f = os.open('f', os.O_RDWR); there = mmap.mmap(f, 0); there[0]; there[-1]
+";
+
+fn with_file() -> Cluster {
+    let cluster = Setup::nodes(3).mounted("hard,timeo=1").patient().up();
+    cluster.node(2).run("printf %8192s | tr ' ' . >/data/f");
+    cluster
+}
+
+/// What is not a dot in the files of n2, as n3 sees them.
+fn stored(cluster: &Cluster) -> String {
+    cluster.node(3).run("cat /mfs/n2/data/* | tr -d .")
+}
+
+#[test]
+fn who_has_stored_can_be_killed_and_loses_nothing() {
+    for waits in ["os.close(f)", "there.flush()", "os.fsync(f)", "time.sleep(60)"] {
+        let cluster = with_file();
+        let program = format!(
+            "{MAPPED}pause()
+def store(): there[:1] = b'a'; there[-1:] = b'z'; {waits}
+killed(store); go_on()"
+        );
+        while_stopped(&cluster, &program);
+        eventually("it is there", Duration::from_secs(30), || stored(&cluster) == "az");
+    }
+}
+
+#[test]
+fn the_last_of_many_stores_into_a_page_stays() {
+    let cluster = with_file();
+    let program = format!(
+        "{MAPPED}pause()
+for number in range(1000): there[:3] = b'%03d' % number; write_back()
+go_on(); there.flush()"
+    );
+    while_stopped(&cluster, &program);
+    assert_eq!(cluster.node(2).run("cat /data/* | tr -d ."), "999");
+}
+
+#[test]
+fn stores_do_not_hang_behind_a_write_that_was_kept_back() {
+    let cluster = with_file();
+    let program = format!(
+        "{MAPPED}os.pwrite(f, b'x', 4096); there[0]; pause()
+os.pwrite(f, b'z', 4096); there[:1] = b'a'; write_back(); go_on(); os.fsync(f)"
+    );
+    while_stopped(&cluster, &program);
+    assert_eq!(cluster.node(2).run("cat /data/* | tr -d ."), "az");
+}
+
+#[test]
+fn what_is_read_afterwards_has_the_stores() {
+    let cluster = with_file();
+    let program = format!(
+        "{MAPPED}pause()
+for number in range(1000): there[:3] = b'%03d' % number; write_back()
+there.madvise(mmap.MADV_DONTNEED); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_DONTNEED); go_on()
+assert there[:3] == b'999', there[:3]"
+    );
+    while_stopped(&cluster, &program);
+}
+
+#[test]
+fn a_full_disk_is_told_though_the_kernel_has_had_its_answer() {
+    let cluster = Setup::nodes(2).mounted("hard,timeo=1").patient().up();
+    let n2 = cluster.node(2);
+    n2.run("mount -t tmpfs -o size=64k small /data && truncate -s 8k /data/f");
+    n2.run("head -c 64k /dev/zero >/data/rest");
+    let program = format!(
+        "{MAPPED}pause()
+there[:1] = b'a'; write_back(); go_on()
+assert (said(os.fsync, f), said(os.fsync, f)) == ({}, None)",
+        libc::ENOSPC
+    );
+    while_stopped(&cluster, &program);
+}
