@@ -545,6 +545,21 @@ def in_place(directory, _inputs):
         yield "after a pause, read it in blocks of 4 KiB", growth.each(lambda offset: os.pread(file.fileno(), 4096, offset), range(0, 1000 * block, 4096))
 
 
+def queries(directory, _inputs):
+    """A database that is open for reading alone, as one that its users may not write."""
+    def asked(count, mode="ro", statement="SELECT b FROM t WHERE rowid = ?"):
+        with contextlib.closing(sqlite3.connect(f"file:{directory}/db?mode={mode}", uri=True, isolation_level=None)) as base:
+            return growth.each(lambda row: base.execute(statement, [row]).fetchall(), random.choices(range(rows), k=count))
+
+    rows = 10_000
+    if not os.listdir(directory):
+        asked(1, "rwc", f"CREATE TABLE t AS WITH n(i) AS (SELECT min(?, 1) UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) SELECT randomblob(90) AS b FROM n")
+    yield "sqlite, read-only: one of 1,000 queries for a row", asked(1000)
+    yield "connect, two such queries, close", growth.each(asked, [2] * 30)
+    yield "connect, 20 of them, close", growth.each(asked, [20] * 10)
+    yield "the same, then another connection changes a row", growth.each(lambda _: (asked(20), asked(1, "rw", "UPDATE t SET b = randomblob(90) WHERE rowid = ?")), range(10))
+
+
 def repeats(directory, _inputs):
     """One file is used again and again. Each row has its own."""
     def ask(name, statement):
@@ -984,7 +999,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered, "watched": watched,
-    "steps": steps, "around": around, "repeats": repeats, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
+    "steps": steps, "around": around, "repeats": repeats, "queries": queries, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,

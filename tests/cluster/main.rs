@@ -25,6 +25,7 @@ mod forming;
 mod frozen;
 mod hard;
 mod held;
+mod held_over;
 mod images;
 mod kept_locks;
 mod kills;

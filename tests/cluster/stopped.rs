@@ -53,7 +53,7 @@ fn run_until_asked(
                 catch_unwind(AssertUnwindSafe(|| eventually("it has asked", LONG, has_asked)));
             // Also if it has not: under `hard` the program would never end.
             asked();
-            waited.unwrap();
+            assert!(waited.is_ok(), "it has not asked");
         });
         n1.run_paused(program, &[], paused);
     });

@@ -2,7 +2,7 @@
 
 use libc::{O_RDONLY, O_RDWR};
 
-use super::actor::{Actor, EXCLUSIVE, FREE, Family, SHARED, wait_until_asleep};
+use super::actor::{Actor, EXCLUSIVE, FREE, Family, Fd, SHARED, wait_until_asleep};
 use super::stage::{Two, at_once, cases};
 
 cases! {
@@ -23,6 +23,10 @@ cases! {
         an_upgrade_waits_for_the_other_reader,
         what_was_locked_by_who_was_alone_is_locked_for_who_comes,
         locks_of_who_was_alone_go_with_their_file,
+        who_has_locked_often_keeps_out_no_writer_who_comes,
+        nor_after_his_own_open_for_writing,
+        nor_one_who_was_there,
+        the_lock_of_who_has_locked_often_excludes,
         a_lock_on_a_removed_file_still_excludes;
 }
 
@@ -184,6 +188,65 @@ fn ranges_are_locked_apart(two: &Two<'_>) {
         assert!(two.a.lock_range(family, ours, SHARED, (1000, 1), false).is_err());
         two.b.lock(family, theirs, FREE).unwrap();
         two.a.lock(family, ours, FREE).unwrap();
+    }
+}
+
+/// Opens the file for reading, and locks it as sqlite does for some queries. Nothing is held then.
+fn often(reader: &Actor) -> Fd {
+    let file = reader.open("f", O_RDONLY).unwrap();
+    for _ in 0..5 {
+        begin_query(reader, file);
+        reader.pread(file, 1, 0).unwrap();
+        reader.lock(Family::Process, file, FREE).unwrap();
+    }
+    file
+}
+
+/// Bytes 2 to 6 are held then.
+fn begin_query(reader: &Actor, file: Fd) {
+    for (kind, range) in [(SHARED, (0, 1)), (SHARED, (2, 5)), (FREE, (0, 1))] {
+        reader.lock_range(Family::Process, file, kind, range, false).unwrap();
+    }
+}
+
+fn who_has_locked_often_keeps_out_no_writer_who_comes(two: &Two<'_>) {
+    two.given("f", b"text");
+    often(&two.a);
+    let theirs = two.b.open("f", O_RDWR).unwrap();
+    assert!(two.b.is_free(Family::Process, theirs, EXCLUSIVE));
+}
+
+/// That ends the lease, so that the other's open asks for nothing.
+fn nor_after_his_own_open_for_writing(two: &Two<'_>) {
+    two.given("f", b"text");
+    often(&two.a);
+    two.a.open("f", O_RDWR).unwrap();
+    let theirs = two.b.open("f", O_RDWR).unwrap();
+    assert!(two.b.is_free(Family::Process, theirs, EXCLUSIVE));
+}
+
+fn nor_one_who_was_there(two: &Two<'_>) {
+    two.given("f", b"text");
+    let theirs = two.b.open("f", O_RDWR).unwrap();
+    often(&two.a);
+    assert!(two.b.is_free(Family::Process, theirs, EXCLUSIVE));
+}
+
+fn the_lock_of_who_has_locked_often_excludes(two: &Two<'_>) {
+    two.given("f", b"text");
+    for closes in [false, true] {
+        let ours = often(&two.a);
+        if closes {
+            two.a.close(two.a.open("f", O_RDONLY).unwrap()).unwrap();
+        }
+        begin_query(&two.a, ours);
+        let theirs = two.b.open("f", O_RDWR).unwrap();
+        let may =
+            |range| two.b.lock_range(Family::Process, theirs, EXCLUSIVE, range, false).is_ok();
+        assert!(may((0, 2)) && !may((2, 1)) && !may((6, 1)) && may((7, 0)));
+        two.a.close(ours).unwrap();
+        assert!(may((0, 0)));
+        two.b.close(theirs).unwrap();
     }
 }
 

@@ -377,6 +377,11 @@ impl HandleMap {
         inner.lockers.get(&ino).map_or_else(|| Some(HeldLocks::default()), |all| all.only(owner))
     }
 
+    /// See `Lockers::shared`.
+    pub fn shared_locks(&self, ino: InodeNo, owner: LockOwner) -> Option<HeldLocks> {
+        self.inner.lock().lockers.get(&ino)?.shared(owner)
+    }
+
     /// Somebody closes a descriptor of the file, whereby its locks go. Whether it may hold some.
     pub fn unlocks(&self, ino: InodeNo, owner: LockOwner) -> bool {
         self.inner.lock().lockers.get_mut(&ino).is_some_and(|owners| owners.remove(owner))

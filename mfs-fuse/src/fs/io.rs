@@ -299,7 +299,11 @@ impl MountedFs {
         if self.keeps_locks(asker, open.ino, owner).await {
             return Ok(());
         }
+        let key = (open.node, open.home);
+        // Who is killed meanwhile closes all the same.
+        let _ = unless_killed(asker, self.release_held_over(key, Some(owner))).await;
         let unlocks = self.handles.unlocks(open.ino, owner);
+        self.held_over.forget(key, owner);
         if !unlocks && !open.access.writes() {
             // Its home need not know.
             self.refresh(open, asker).await;
@@ -312,9 +316,9 @@ impl MountedFs {
         };
         let written = written.await;
         // Its home could not be told of them, perhaps.
-        self.cache.behind.unlock((open.node, open.home), owner);
+        self.cache.behind.unlock(key, owner);
         if written.is_err() && unlocks {
-            tokio::spawn(Arc::clone(self).unlock_later((open.node, open.home), open.ino, owner));
+            tokio::spawn(Arc::clone(self).unlock_later(key, open.ino, owner));
         }
         written?;
         // Its locks go by any open of the file.
@@ -331,11 +335,11 @@ impl MountedFs {
                     return Err(errno);
                 }
                 self.tell_others(fh, &handle, errno);
-                self.conflicts.owe((open.node, open.home), vec![fh], errno);
+                self.conflicts.owe(key, vec![fh], errno);
             }
             self.lock_waiters.wake(open.ino);
         }
-        self.conflicts.say(fh, (open.node, open.home), open.writer.load(Relaxed) == asker.tid)
+        self.conflicts.say(fh, key, open.writer.load(Relaxed) == asker.tid)
     }
 
     /// The last descriptor was closed: the open is no more, though its home is told only by `release`. At

@@ -15,7 +15,7 @@ use super::backing::Origin;
 use super::handle_map::{Fh, Handle, OpenFile};
 use super::pages::Key;
 use super::process::Asker;
-use super::write_behind::attr_in;
+use super::write_behind::{attr_in, unless_killed};
 
 /// Between two attempts: an interrupted caller waits this long at most, and a lock that was not given back through this mount
 /// is found free as late. In a crowd he waits for several (`lock_waiters`).
@@ -42,7 +42,9 @@ impl MountedFs {
     ) -> Result<HeldLock, Errno> {
         let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
-        self.bring_locks_home(asker, (open.node, open.home), kind).await?;
+        let key = (open.node, open.home);
+        unless_killed(asker, self.release_held_over(key, None)).await?;
+        self.bring_locks_home(asker, key, kind).await?;
         let owner = open.owner(fh, owner, LockHolder::Process);
         let ask = op::GetLock { open: open.bring_home(asker).await?, owner, kind, range };
         open.backing.call(&open.origin(asker), ask).await
@@ -67,15 +69,19 @@ impl MountedFs {
             return self.set_lock_there(asker, open, lock, wait).await;
         }
         Self::know_job(open, asker);
-        if self.lock_here(&handle, lock) {
+        let key = (open.node, open.home);
+        if self.lock_here(&handle, lock) || self.hold_over(&handle, lock) {
             return Ok(());
         }
         self.handles.locks(open.ino, owner);
-        let told = self.bring_locks_home(asker, (open.node, open.home), kind).await;
-        let done = match told {
-            Ok(()) => self.set_lock_there(asker, open, lock, wait).await,
-            Err(errno) => Err(errno),
+        let done = async {
+            let whose = (kind != LockKind::Exclusive).then_some(owner);
+            unless_killed(asker, self.release_held_over(key, whose)).await?;
+            self.bring_locks_home(asker, key, kind).await?;
+            self.set_lock_there(asker, open, lock, wait).await
         };
+        let done = done.await;
+        self.held_over.pace.end(since_boot(), key, owner);
         // An unlocking is done though nobody waits for it any more.
         if kind == LockKind::Unlock && done.is_err() {
             self.handles.begin_telling_locks(open.ino, owner);

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use mfs::types::op::LockKind;
 use mfs::types::{Held, HeldLocks, LockOwner};
 
 /// Who holds so many ranges of a file locks and unlocks at its home: that is told of one after the other while somebody waits.
@@ -70,6 +71,13 @@ impl Lockers {
         (locker.is_known() && locker.held.len() < MOST_RANGES).then(|| locker.held.clone())
     }
 
+    /// What an owner holds, if that is known, and all of it is shared.
+    pub(super) fn shared(&self, owner: LockOwner) -> Option<HeldLocks> {
+        let held = &self.0.get(&owner).filter(|locker| locker.is_known())?.held;
+        let is_shared = |lock: Held| lock.kind == LockKind::Shared;
+        (held.len() < MOST_RANGES && held.iter().all(is_shared)).then(|| held.clone())
+    }
+
     /// Whether an owner may hold some.
     pub(super) fn contains(&self, owner: LockOwner) -> bool {
         self.0.contains_key(&owner)
@@ -96,7 +104,7 @@ impl Locker {
 
 #[cfg(test)]
 mod tests {
-    use mfs::types::op::{LockFamily, LockKind, LockRange, Taking};
+    use mfs::types::op::{LockFamily, LockRange, Taking};
 
     use super::*;
 

@@ -37,6 +37,7 @@ mod gathering;
 mod glance;
 mod growing;
 pub mod handle_map;
+mod held_over;
 mod here;
 mod holes;
 mod home_open;
@@ -49,6 +50,7 @@ pub mod later;
 mod listing;
 pub mod local;
 mod lock;
+mod lock_pace;
 mod lock_waiters;
 mod lockers;
 mod minimal_lists;
@@ -125,6 +127,7 @@ use self::flights::Flights;
 use self::forgotten::Forgotten;
 use self::gathering::Gathering;
 use self::handle_map::HandleMap;
+use self::held_over::HeldOver;
 use self::inode_map::{InodeMap, Subject};
 use self::later::UnmadeFiles;
 use self::lock_waiters::LockWaiters;
@@ -165,8 +168,9 @@ pub struct MountedFs {
     forgotten: Forgotten,
     /// Of who opens a file to write it: who comes next may use what the first has open then.
     openings: FileTurns,
-    /// Of who releases locks after a close(2) that has failed: a lock that is taken next must not go with them.
+    /// Of who releases locks that no program holds any more: a lock that is taken next must not go with them.
     unlockings: FileTurns,
+    held_over: HeldOver,
     unmade: UnmadeFiles,
     flights: Flights,
     lock_waiters: LockWaiters,
@@ -265,6 +269,7 @@ impl MountedFs {
             forgotten: Forgotten::default(),
             openings: FileTurns::default(),
             unlockings: FileTurns::default(),
+            held_over: HeldOver::default(),
             unmade: UnmadeFiles::default(),
             flights: Flights::default(),
             lock_waiters: LockWaiters::default(),

@@ -55,6 +55,8 @@ impl MountedFs {
     }
 
     fn uses_handle(&self, key: Key) -> bool {
-        !self.handles.here(key.0, Some(key.1)).is_empty() || self.cache.pages.is_open(key)
+        !self.handles.here(key.0, Some(key.1)).is_empty()
+            || self.cache.pages.is_open(key)
+            || self.held_over.has(key, None)
     }
 }

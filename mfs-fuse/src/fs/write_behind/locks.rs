@@ -116,11 +116,13 @@ impl MountedFs {
     pub(in crate::fs) fn lock_here(&self, handle: &Arc<Handle>, lock: Held) -> bool {
         let Some(open) = handle.as_open().filter(|open| locks_here(open)) else { return false };
         let cache = self.cache.node(open.node);
+        let key = (open.node, open.home);
         let there = || self.handles.only_locks(open.ino, lock.owner);
-        self.cache.behind.lock((open.node, open.home), handle, lock, &cache, there)
+        // What its home has for the owner is more than he holds then.
+        !self.held_over.has(key, None) && self.cache.behind.lock(key, handle, lock, &cache, there)
     }
 
-    /// [`Self::set_lock`] where that is so; does not wait. `false`: it takes the usual way.
+    /// [`Self::set_lock`] where that is so, or the lock is held over; does not wait. `false`: it takes the usual way.
     pub fn lock_at_once(
         &self,
         asker: Asker,
@@ -130,15 +132,23 @@ impl MountedFs {
         range: LockRange,
     ) -> bool {
         let Some(handle) = self.handles.find(fh) else { return false };
-        let open = handle.as_open().filter(|open| locks_here(open));
-        let is_leased = |open: &&OpenFile| self.cache.behind.is_leased((open.node, open.home));
-        let Some(open) = open.filter(is_leased) else { return false };
+        let Some(open) = handle.as_open() else { return false };
+        let key = (open.node, open.home);
+        let is_alone = locks_here(open) && self.cache.behind.is_leased(key);
+        if !is_alone && !self.held_over.has(key, Some(owner)) {
+            return false;
+        }
         let (family, by) = open.locks_by(asker, owner);
         let owner = open.owner(fh, owner, by);
         // Who that is is looked for if its home is ever told.
         let taking = Taking { pid: asker.tid, by, ..Taking::default() };
+        let lock = Held { owner, family, kind, range, taking };
         family == LockFamily::Range
-            && self.lock_here(&handle, Held { owner, family, kind, range, taking })
+            && if is_alone {
+                self.lock_here(&handle, lock)
+            } else {
+                self.lock_held_over(&handle, lock)
+            }
     }
 
     /// Tells the home of a file which locks are held on it, before it is asked about one of this kind. To be called after it was
