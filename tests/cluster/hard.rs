@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mfs_tests::{Cluster, Setup, eventually};
+use mfs_tests::{Cluster, Setup, eventually, pause};
 
-use crate::stopped::while_stopped;
+use crate::stopped::{BEGIN, await_hold, hold_at, while_stopped};
 
 /// `write_back` returns when the kernel has its answers, and asks the mount for nothing else (sync_file_range(2)).
 const MAPPED: &str = "
@@ -85,4 +85,42 @@ assert (said(os.fsync, f), said(os.fsync, f)) == ({}, None)",
         libc::ENOSPC
     );
     while_stopped(&cluster, &program);
+}
+
+/// Beside a local process no page is leased, and the lock alone orders stores.
+#[test]
+fn a_lock_is_not_released_before_what_was_stored_under_it_is_written() {
+    let cluster = with_file();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    hold_at(&cluster, "apply:Write");
+    let storer = format!(
+        "{BEGIN}f = os.open('f', os.O_RDWR); lockf(f, LOCK_EX); there = mmap.mmap(f, 0); there[:1] = b'a'
+pause(); lockf(f, LOCK_UN)"
+    );
+    let local =
+        "import fcntl; file = open('/data/f', 'r+b', 0); print('begun', flush=True); input()
+fcntl.lockf(file, fcntl.LOCK_EX); print(file.read(1).decode())";
+    std::thread::scope(|scope| {
+        let seen = n2.run_paused(local, &[], || {
+            scope.spawn(|| n1.run_paused(&storer, &[], || ()));
+            await_hold(&cluster);
+            scope.spawn(|| {
+                // For longer than `timeo`.
+                pause(Duration::from_secs(3));
+                n2.run("echo >/run/mfs/go-on");
+            });
+        });
+        assert_eq!(seen, "a");
+    });
+}
+
+#[test]
+fn timeo_is_not_waited_for_when_the_home_has_fallen_silent() {
+    let cluster = Setup::nodes(2).mounted("hard,timeo=600").up();
+    cluster.node(2).run("printf %8192s | tr ' ' . >/data/f");
+    while_stopped(
+        &cluster,
+        &format!("{MAPPED}there[:1] = b'a'; pause(); write_back(); go_on(); there.flush()"),
+    );
+    assert_eq!(cluster.node(2).run("cat /data/* | tr -d ."), "a");
 }

@@ -60,7 +60,7 @@ fn run_until_asked(
 }
 
 /// Starts mfsd of n2 anew: its thread that reaches this fail point stands still until /run/mfs/go-on is written.
-fn hold_at(cluster: &Cluster, point: &str) {
+pub(super) fn hold_at(cluster: &Cluster, point: &str) {
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.run("mkfifo /run/mfs/go-on");
     n2.kill_daemon();
@@ -68,7 +68,7 @@ fn hold_at(cluster: &Cluster, point: &str) {
     eventually("n1 finds it again", LONG, || n1.try_run("stat /mfs/n2/data").status.success());
 }
 
-fn await_hold(cluster: &Cluster) {
+pub(super) fn await_hold(cluster: &Cluster) {
     let is_held = || cluster.node(2).run("cat /run/mfs/mfsd.log").contains(": Hold");
     eventually("it is held", LONG, is_held);
 }

@@ -23,6 +23,7 @@ use super::inode_map::Subject;
 use super::io::Keeps;
 use super::pages::Key;
 use super::process::Asker;
+use super::write_behind::unless_killed;
 use super::{MountedFs, Request};
 
 /// Whether the reading of this number, of those without a lease, asks for one. Ever fewer do: some files never get it.
@@ -125,7 +126,7 @@ impl MountedFs {
             }
             if !self.reads_unasked(key) {
                 self.cache.pages.wait_for_settled(open.node).await;
-                self.cache.pages.empty(key).await;
+                unless_killed(asker, self.cache.pages.empty(key)).await?;
             } else if let Some(known) = self.attr_at_once(asker, ino) {
                 return Ok(self.taken_in(ino, Some(fh), known).await);
             }

@@ -37,7 +37,8 @@ impl MountedFs {
         // The home's kernel tells of an error once for each open. Writers that share one hear of it below.
         open.check()?;
         let number = open.tell_home(asker, Need::Own).await?;
-        let is_soon = open.home_open().is_some_and(|home| home.used().is_soon_synced());
+        let is_soon = open.home_open().is_some_and(|home| home.used().is_soon_synced())
+            && !self.backlog.has((open.node, open.home));
         if !(is_soon && self.write_kept_for(asker, (open.node, open.home), Some(data_only)).await?)
         {
             self.settle_backlog(asker, open).await?;

@@ -107,10 +107,14 @@ impl MountedFs {
 
     /// Waits for as long as a write-back is waited for without `hard`: `timeo`, unless the home has fallen silent.
     async fn wait_until_late(&self, key: Key) -> Late {
-        let (home, until) = (self.cache.node(key.0), since_boot() + self.terms().timeo);
+        let (home, began) = (self.cache.node(key.0), since_boot());
         loop {
             let now = since_boot();
-            if now >= until || home.is_granting() && !home.is_valid(now) {
+            // Leases also run out in a session that has had nothing to say.
+            let is_silent = home.has(features::LEASES)
+                && !home.is_valid(now)
+                && (now >= began + RETRY || self.backlog.has_of(key.0));
+            if is_silent || now >= began + self.terms().timeo {
                 return Late::Overdue;
             }
             if self.backlog.early.is_overdue(key) {
@@ -184,8 +188,7 @@ impl MountedFs {
         if pages.may_be_stored_into(key) {
             unless_killed(asker, pages.empty(key)).await?;
         }
-        unless_killed(asker, pages.settle(key)).await?;
-        unless_killed(asker, self.backlog.early.settle(key)).await
+        unless_killed(asker, pages.settle(key)).await
     }
 
     /// Waits until what of the file could not be written is.

@@ -273,14 +273,16 @@ impl Pages {
         self.change(key, FilePages::forgotten);
     }
 
-    /// Has the kernel drop all pages of a file, and waits until it has.
+    /// Has the kernel drop all pages of a file, and waits until it has, and their writing back is not `early` any more.
     pub async fn empty(self: &Arc<Self>, key: Key) {
         let emptied = self.files.lock().get_mut(&key).map(FilePages::empty);
-        let Some((works, over)) = emptied else { return };
-        if works {
-            self.work(key);
+        if let Some((works, over)) = emptied {
+            if works {
+                self.work(key);
+            }
+            let _ = over.await; // dropped: it has
         }
-        let _ = over.await; // dropped: it has
+        self.backlog.early.settle(key).await;
     }
 
     /// Whether anything of a file is kept, read to be kept, or written beside that.
@@ -362,6 +364,7 @@ impl Pages {
         if let Some(settled) = settled {
             let _ = settled.await; // dropped: it is
         }
+        self.backlog.early.settle(key).await;
     }
 
     /// Says over `returns` when all that was stored into pages of a node's files under lost leases has been

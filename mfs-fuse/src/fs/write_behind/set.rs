@@ -39,7 +39,9 @@ impl MountedFs {
             return None;
         }
         // What was stored through a mapping goes home before a time does.
-        if set.mtime.is_some() && self.cache.pages.may_be_stored_into((node, home)) {
+        if set.mtime.is_some() && self.cache.pages.may_be_stored_into((node, home))
+            || self.backlog.early.has((node, home))
+        {
             return None;
         }
         let writer = || self.handles.any_of(ino, true);
