@@ -263,6 +263,9 @@ impl<T: Tree> FilesService<T> {
             self.lapse(&session);
         }
         self.dispatch.settling.tick(clock::since_boot());
+        self.dispatch
+            .settling
+            .let_through(|(session, ino)| self.dispatch.coherence.is_asked_for_data(session, ino));
         for session in self.dispatch.coherence.tick() {
             for session in self.sessions.end(session) {
                 tracing::warn!(

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use mfs::lease::Grace;
 use mfs::sync::Mutex;
+use mfs::types::{InodeNo, SessionId};
 
 /// How long after the grace of the leases it is waited: a change that waited for that takes its time.
 const AFTERWARDS: Duration = Duration::from_millis(500);
@@ -36,10 +37,20 @@ struct Inner {
     /// Whether they are all known.
     known: bool,
     until: Duration,
-    waiting: Vec<Box<dyn FnOnce() + Send>>,
+    waiting: Vec<Reader>,
     opening: Vec<Box<dyn FnOnce() + Send>>,
     following: Vec<Follower>,
 }
+
+/// A request that waits for all.
+struct Reader {
+    /// What a kernel has locked pages of meanwhile, if it may have.
+    fills: Option<Filled>,
+    go_on: Box<dyn FnOnce() + Send>,
+}
+
+/// A file as a session keeps it.
+pub(super) type Filled = (SessionId, InodeNo);
 
 /// A request of a client that waits for one writer.
 struct Follower {
@@ -64,11 +75,11 @@ impl Settling {
 
     /// Gives `job` back if it may read data now; else it goes on by `resume` when it may. `fills`: its client
     /// keeps what it reads; then one that has not settled does not wait, since it may have to read before it
-    /// can write back.
+    /// can write back. See [`Self::let_through`] for `file`.
     pub(super) fn delay<J: Send + 'static>(
         &self,
         client: u64,
-        fills: bool,
+        (fills, file): (bool, Option<Filled>),
         job: J,
         resume: impl FnOnce(J) + Send + 'static,
     ) -> Option<J> {
@@ -80,8 +91,23 @@ impl Settling {
         if is_over || fills && (!inner.known || inner.awaited.contains(&client)) {
             return Some(job);
         }
-        inner.waiting.push(Box::new(move || resume(job)));
+        let go_on = Box::new(move || resume(job));
+        inner.waiting.push(Reader { fills: file.filter(|_| fills), go_on });
         None
+    }
+
+    /// Lets those fills go on of whose files their sessions are asked to drop the pages. They cannot while one is locked for a fill, and
+    /// who waits for that may be a mount that has yet to settle.
+    pub(super) fn let_through(&self, is_asked_back: impl Fn(Filled) -> bool) {
+        if self.is_over() {
+            return;
+        }
+        let mut files: HashSet<_> =
+            self.inner.lock().waiting.iter().filter_map(|reader| reader.fills).collect();
+        files.retain(|file| is_asked_back(*file));
+        let is_due = |reader: &mut Reader| reader.fills.is_some_and(|file| files.contains(&file));
+        let due: Vec<_> = self.inner.lock().waiting.extract_if(.., is_due).collect();
+        due.into_iter().for_each(|reader| (reader.go_on)());
     }
 
     /// The same for a job that is to come after what `writer` has kept. If it `holds_up` its own client, which cannot
@@ -177,7 +203,7 @@ impl Settling {
 
     fn end(&self, mut inner: mfs::sync::MutexGuard<'_, Inner>) {
         self.over.store(true, Ordering::Release);
-        let mut waiting = std::mem::take(&mut inner.waiting);
+        let mut waiting: Vec<_> = inner.waiting.drain(..).map(|reader| reader.go_on).collect();
         waiting.extend(inner.following.drain(..).map(|follower| follower.go_on));
         drop(inner);
         waiting.into_iter().for_each(|go_on| go_on());
@@ -219,7 +245,7 @@ mod tests {
         let go_on = move |()| {
             resumed.fetch_add(1, Ordering::Relaxed);
         };
-        settling.delay(client, fills, (), go_on).is_some()
+        settling.delay(client, (fills, None), (), go_on).is_some()
     }
 
     #[test]

@@ -94,6 +94,12 @@ impl Grantor {
         if is_free { self.hold(now, session, (ino, wish)) } else { Leases::empty() }
     }
 
+    /// Whether a session has yet to return a lease on the file's data that it was asked for.
+    pub fn is_asked_for_data(&self, session: SessionId, ino: InodeNo) -> bool {
+        let held = self.held(session, ino) & Leases::DATA;
+        self.sessions.get(&session).is_some_and(|state| state.not_asked(ino, held) != held)
+    }
+
     /// Whether somebody may keep the file's data, or waits to.
     pub fn is_data_leased(&self, ino: InodeNo) -> bool {
         let Some(file) = self.files.get(&ino) else { return false };

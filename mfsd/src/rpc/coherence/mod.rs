@@ -237,6 +237,11 @@ impl Coherence {
         self.held(session, ino).intersects(Leases::DATA_WRITE | Leases::WRITE_BEHIND)
     }
 
+    /// See [`Grantor::is_asked_for_data`].
+    pub(super) fn is_asked_for_data(&self, session: SessionId, ino: InodeNo) -> bool {
+        self.inner.lock().grantor.is_asked_for_data(session, ino)
+    }
+
     /// Whether a session remembers names of a directory, and nothing was noticed that speaks against it.
     pub(super) fn remembers_names(&self, session: SessionId, ino: InodeNo) -> bool {
         self.inner.lock().grantor.undisputed(session, ino).contains(Leases::DIRECTORY)

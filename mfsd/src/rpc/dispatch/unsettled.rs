@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mfs::types::op::{GetAttr, Operation, Read};
 use mfs::types::{Leases, OpenFlags};
 
-use super::super::effects::{Keeping, Subject};
+use super::super::effects::{Keeping, Subject, Told};
 use super::super::ledger;
 use super::super::session::Owner;
 use super::super::tree::Tree;
@@ -109,12 +109,19 @@ impl<T: Tree> Job<T> {
                 return self.announce_settled();
             }
         };
+        let subject = match (effects.looks, effects.attributes) {
+            (Some((open, _)), _) => Some(Subject::Open(open)),
+            (None, Some(Told::Of(subject))) => Some(subject),
+            (None, _) => None,
+        };
+        let ino = subject.and_then(|subject| dispatch.number(&self.session, subject));
+        let file = ino.map(|ino| (self.session.id, ino));
         drop(effects);
         let (dispatch, client) = (Arc::clone(&self.dispatch), ledger::name_of(&self.session.owner));
         let later = |job: Self| {
             let _ = job.announce_settled(); // it was not begun at once
         };
-        let job = dispatch.settling.delay(client, fills, self, later);
+        let job = dispatch.settling.delay(client, (fills, file), self, later);
         job.is_some_and(Self::announce_settled)
     }
 }

@@ -392,6 +392,44 @@ async fn a_mount_that_has_not_settled_is_told_what_its_open_files_are_like() {
     assert_eq!(mount.reply().await.id, look.id, "other looks have waited");
 }
 
+/// The kernel of the reader has a page locked for its fill, and so cannot drop the others; the writer may not settle until it has.
+#[tokio::test]
+async fn a_fill_waits_for_the_mounts_of_before_only_until_its_lease_is_asked_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ledger = || Some(dir.path().join("leases"));
+    std::fs::write(dir.path().join("leases"), "").expect("it can be written");
+    let (term, tree) = (Duration::from_secs(3_600), FakeTree::default());
+    let (first, _) =
+        daemon_of(Daemon::start_on(tree.clone(), term, Limits::default(), ledger())).await;
+    let hellos = [Incarnation::FIRST, Incarnation::FIRST.next()].map(|incarnation| Hello {
+        features: features::LEASES | features::SETTLES,
+        incarnation,
+        ..hello(None)
+    });
+    let mut before = Vec::new();
+    for hello in &hellos {
+        let (mut mount, _) = first.greeted_with(hello.clone()).await;
+        mount.told(get(FILE)).await;
+        before.push(mount);
+    }
+    first.service.stop();
+    let second = Daemon::start_on(tree, term, Limits::default(), ledger());
+    let (mut reader, _) = second.greeted_with(hellos[0].clone()).await;
+    let (mut writer, _) = second.greeted_with(hellos[1].clone()).await;
+    reader.told(open(FILE, 1)).await;
+    let page = || Read { open: id(1), offset: 0, size: 8, pages: true };
+    assert_eq!(reader.told(page()).await.leases, Leases::DATA_READ);
+    reader.send(ClientMessage::Return(ReturnLease::SETTLED));
+    let fill = reader.ask(page());
+    reader.settle().await; // it waits: its answer would have come before
+    let change = writer.ask(Open { access: Access::ReadWrite, ..open(FILE, 1) });
+    let recall = reader.recalled().await;
+    let filled = reader.reply().await;
+    assert_eq!((filled.id, filled.leases), (fill.id, Leases::empty()));
+    reader.give_back(recall);
+    assert_eq!(writer.reply().await.id, change.id);
+}
+
 /// What a [`keeper`] holds.
 const KEPT: Leases = Leases::DATA_READ.union(Leases::ATTRIBUTES);
 
