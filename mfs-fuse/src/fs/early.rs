@@ -97,10 +97,10 @@ impl Early {
         is_overdue: bool,
     ) -> Result<Ticket, Full> {
         let (mut inner, pages) = (self.inner.lock(), pages_of(bytes));
-        if pages.is_empty() || inner.bytes + size_of(&pages) > LIMIT {
+        if pages.is_empty() || inner.bytes + room_for(&pages) > LIMIT {
             return Err(Full);
         }
-        inner.bytes += size_of(&pages);
+        inner.bytes += room_for(&pages);
         let (ends, over) = oneshot::channel();
         let (file, over) = (inner.files.entry(key).or_default(), over.shared());
         file.pages.extend(pages.clone().map(|page| (page, over.clone())));
@@ -111,7 +111,7 @@ impl Early {
     /// One is over. The recalls that have waited, if it was the last of its file.
     pub(super) fn end(&self, ticket: Ticket) -> Vec<Recall> {
         let mut inner = self.inner.lock();
-        inner.bytes -= size_of(&ticket.pages);
+        inner.bytes -= room_for(&ticket.pages);
         let Entry::Occupied(mut entry) = inner.files.entry(ticket.key) else { return Vec::new() };
         let file = entry.get_mut();
         file.overdue -= usize::from(ticket.is_overdue);
@@ -151,7 +151,7 @@ fn pages_of(bytes: &Range<u64>) -> Range<u64> {
     bytes.start / PAGE as u64..bytes.end.div_ceil(PAGE as u64)
 }
 
-fn size_of(pages: &Range<u64>) -> usize {
+fn room_for(pages: &Range<u64>) -> usize {
     usize::try_from(pages.end - pages.start).map_or(LIMIT + 1, |count| count * PAGE)
 }
 
