@@ -2,7 +2,6 @@
 //!
 //! One task follows mfsd. Until it appears, the names are those last written in the state directory.
 
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use mfs::client::{Keeper, Peers, PeersConfig};
 use mfs::config::paths;
-use mfs::consent::DirectChanges;
+use mfs::consent::{DirectChanges, Reclaims};
 use mfs::export::{Abilities, Export, ExportKeys, ExportSettings, FdBudget, Squash};
 use mfs::identity::Store;
 use mfs::membership::{Member, MemberState, View};
@@ -232,8 +231,7 @@ impl Follower {
             return;
         }
         let (Some(settings), Some(server)) = (wanted, self.own_session()) else { return };
-        let unwritten = UnwrittenFiles::open(&self.config.runtime);
-        let opening = open_directly(&settings, server, self.terms(), unwritten);
+        let opening = open_directly(&settings, server, self.terms(), &self.config.runtime);
         let checking = tokio::time::timeout(CHECK, opening);
         let checked = checking.await.unwrap_or_else(|_| Err(anyhow::anyhow!("mfsd is silent")));
         match checked {
@@ -254,9 +252,10 @@ async fn open_directly(
     settings: &MountExport,
     server: Remote,
     terms: Terms,
-    unwritten: io::Result<UnwrittenFiles>,
+    runtime: &Path,
 ) -> anyhow::Result<Arc<Local>> {
-    let unwritten = Some(unwritten.context("what other nodes have yet to write is not known")?);
+    let unwritten =
+        UnwrittenFiles::open(runtime).context("what other nodes have yet to write is not known")?;
     let node = server.node();
     let as_served = ExportSettings {
         id: ExportId::FIRST,
@@ -275,7 +274,8 @@ async fn open_directly(
         Export::open_with(&as_served, &keys, node, FdBudget::of_process(), abilities)
     })
     .await??;
-    let local = Local::new(export, Changes::Server(server.clone()), terms, unwritten);
+    let changes = Changes::Server(server.clone());
+    let local = Local::new(export, changes, terms, Some(unwritten), Some(Reclaims::of(runtime)));
     let root = Caller::root();
     let origin = Origin::of(NOBODY, &root);
     let theirs = server.root(&origin).await?;

@@ -15,12 +15,13 @@
 //! Bloom filter of them (B. H. Bloom, Space/time trade-offs in hash coding with allowable errors, 1970). Beyond some 100,000 claims
 //! that says yes too often, so each eighth of a part has one, too. They lie behind all that earlier builds know of the table.
 //!
-//! The mount starts programs by itself, too (`programs`).
+//! The mount starts programs by itself, too (`programs`), and takes locks (`reclaims`).
 //!
 //! One mount of the node has the right to this, by a lock on the table; others ask for everything.
 
 mod giver;
 mod programs;
+mod reclaims;
 mod taker;
 
 use std::fs::{File, OpenOptions};
@@ -32,6 +33,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub use giver::Consent;
 use programs::Use;
 pub use programs::{DirectRun, WriterHold};
+pub use reclaims::{Reclaimed, Reclaims};
 pub use taker::{DirectChange, DirectChanges, DirectWriting};
 
 use crate::types::InodeNo;

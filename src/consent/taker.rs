@@ -79,7 +79,12 @@ impl DirectChanges {
     pub fn write(self: &Arc<Self>, ino: InodeNo) -> Option<DirectWriting> {
         self.table.part(ino, Of::Writers).fetch_add(1, SeqCst);
         let writing = DirectWriting { changes: Arc::clone(self), ino };
-        (self.is_free(ino, &[Of::Contents]) && self.is_valid()).then_some(writing)
+        (self.is_unclaimed(ino) && self.is_valid()).then_some(writing)
+    }
+
+    /// Whether nobody else remembers the contents of a file, runs it or has locked it; that stays known while there is no mfsd.
+    pub fn is_unclaimed(&self, ino: InodeNo) -> bool {
+        self.is_free(ino, &[Of::Contents])
     }
 
     fn is_free(&self, ino: InodeNo, of: &[Of]) -> bool {

@@ -98,6 +98,15 @@ pub struct HeldLock {
     pub pid: i32,
 }
 
+// === impl HeldLock ===
+
+impl HeldLock {
+    /// Whether it is of the kind that a mount may leave at the home for a moment after its program has released it.
+    pub fn may_be_held_over(&self) -> bool {
+        self.kind == LockKind::Shared && self.pid == -1
+    }
+}
+
 // === impl ParkingToken ===
 
 impl fmt::Debug for ParkingToken {

@@ -14,7 +14,7 @@ fn exists(node: Node<'_>, path: &str) -> bool {
 }
 
 /// Ends a node's daemon as `systemctl stop` does.
-fn stop_daemon(node: Node<'_>) {
+pub(super) fn stop_daemon(node: Node<'_>) {
     // Inside the node there are its own processes only.
     node.run("pkill -TERM -x mfsd");
     eventually("the daemon has stopped", Duration::from_secs(20), || {

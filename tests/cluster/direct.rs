@@ -57,7 +57,7 @@ fn made_here(node: Node<'_>) -> u64 {
 }
 
 /// As soon as mfsd knows who may remember something from before.
-fn with_consent() -> Cluster {
+pub(super) fn with_consent() -> Cluster {
     with_consent_in("/data/d")
 }
 

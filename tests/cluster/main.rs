@@ -18,6 +18,7 @@ mod daemon_restart;
 mod descriptors;
 mod differential;
 mod direct;
+mod direct_locks;
 mod escort;
 mod features;
 mod figures;

@@ -28,6 +28,8 @@ cases! {
         nor_one_who_was_there,
         the_lock_of_who_has_locked_often_excludes,
         a_lock_on_a_removed_file_still_excludes;
+    BETWEEN_MOUNTS:
+        of_who_has_locked_often_only_what_he_holds_is_found;
 }
 
 /// Rounds of counting in one round of a case.
@@ -230,6 +232,19 @@ fn nor_one_who_was_there(two: &Two<'_>) {
     let theirs = two.b.open("f", O_RDWR).unwrap();
     often(&two.a);
     assert!(two.b.is_free(Family::Process, theirs, EXCLUSIVE));
+}
+
+fn of_who_has_locked_often_only_what_he_holds_is_found(two: &Two<'_>) {
+    for (name, reader, asker) in [("a", &two.a, &two.b), ("b", &two.b, &two.a)] {
+        two.given("f", b"text");
+        let asked = asker.open("f", O_RDONLY).unwrap();
+        let file = often(reader);
+        assert_eq!(asker.in_the_way(asked), Ok(None), "{name}");
+        reader.close(file).unwrap();
+        begin_query(reader, often(reader));
+        assert_eq!(asker.in_the_way(asked), Ok(Some((SHARED, 2, 5))), "{name}");
+        reader.unlink("f").unwrap();
+    }
 }
 
 fn the_lock_of_who_has_locked_often_excludes(two: &Two<'_>) {

@@ -47,6 +47,12 @@ impl<'a> Origin<'a> {
     pub const fn of(asker: Asker, caller: &'a Caller) -> Self {
         Self { asker, caller, on_signal: false }
     }
+
+    /// What says whether he wants to wait no more.
+    pub(super) fn gives_up(&self) -> impl Fn() -> bool + use<> {
+        let (asker, on_signal) = (self.asker, self.on_signal);
+        move || if on_signal { asker.is_interrupted() } else { asker.is_killed() }
+    }
 }
 
 // === impl Backing ===

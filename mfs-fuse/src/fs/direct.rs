@@ -81,6 +81,12 @@ impl Local {
         inner.consent.as_ref().is_some_and(|(changes, _)| changes.is_valid())
     }
 
+    /// Whether mfsd is known not to have claimed a file.
+    pub(super) fn is_unclaimed(&self, ino: InodeNo) -> bool {
+        let inner = self.direct.inner.lock();
+        inner.consent.as_ref().is_some_and(|(changes, _)| changes.is_unclaimed(ino))
+    }
+
     /// Makes a change here; gives back one that mfsd is to make, as all of files whose numbers `is_free` refuses.
     pub(super) async fn change_here(
         &self,
@@ -295,6 +301,50 @@ impl<'a> Touched<'a> {
             Operation::RemoveXattr(op) => files(&[&op.file]),
             _ => return None,
         })
+    }
+}
+
+/// Whether others may remember what the operation changes, and have not been asked to forget it when the
+/// file was opened for writing; or must be kept from writing what it runs.
+pub(super) const fn concerns_others(operation: &Operation) -> bool {
+    match operation {
+        // What is open for writing nobody remembers.
+        Operation::SetAttributes(set) => set.open.is_none(),
+        Operation::Open(open) => {
+            open.access.writes()
+                || open.flags.contains(OpenFlags::TRUNCATE)
+                || open.flags.contains(OpenFlags::EXECUTE)
+        }
+        Operation::MakeNode(_)
+        | Operation::MakeDir(_)
+        | Operation::MakeSymlink(_)
+        | Operation::Link(_)
+        | Operation::Unlink(_)
+        | Operation::RemoveDir(_)
+        | Operation::Rename(_)
+        | Operation::Create(_)
+        | Operation::SetXattr(_)
+        | Operation::RemoveXattr(_) => true,
+        Operation::Lookup(_)
+        | Operation::GetAttr(_)
+        | Operation::ReadLink(_)
+        | Operation::Read(_)
+        | Operation::Write(_)
+        | Operation::Flush(_)
+        | Operation::Release(_)
+        | Operation::Sync(_)
+        | Operation::ReadDir(_)
+        | Operation::SyncDir(_)
+        | Operation::NoteAccess(_)
+        | Operation::StatFsOf(_)
+        | Operation::CheckAccess(_)
+        | Operation::GetXattr(_)
+        | Operation::ListXattr(_)
+        | Operation::Fallocate(_)
+        | Operation::Seek(_)
+        | Operation::CopyRange(_)
+        | Operation::GetLock(_)
+        | Operation::SetLock(_) => false,
     }
 }
 

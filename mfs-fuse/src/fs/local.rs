@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use mfs::client::Answered;
+use mfs::consent::Reclaims;
 use mfs::export::{Export, OpenFile, OpenMap, Opens, Pool};
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
@@ -26,7 +27,7 @@ use mfs::unwritten::{Look, UnwrittenFiles};
 use rustix::fs::Mode;
 
 use super::backing::{Origin, Terms};
-use super::direct::Direct;
+use super::direct::{Direct, concerns_others};
 use super::remote::Remote;
 use super::server_locks::ServerLocks;
 use super::turns::may_wait;
@@ -114,12 +115,13 @@ impl LocalOpen {
 impl Local {
     /// Direct access to `export`, its changes made as `changes` says.
     ///
-    /// `unwritten`: what mfsd has yet to ask other nodes for.
+    /// `unwritten`: what mfsd has yet to ask other nodes for; `reclaims`: whether it has their locks.
     pub fn new(
         export: Export,
         changes: Changes,
         terms: Terms,
         unwritten: Option<UnwrittenFiles>,
+        reclaims: Option<Reclaims>,
     ) -> Arc<Self> {
         // The one session of this process: it may take all that the budget has.
         let opens = OpenMap::new(export.budget(), export.budget().limit());
@@ -128,7 +130,7 @@ impl Local {
             pool: Pool::new(Pool::USUAL_THREADS),
             opens: Arc::new(opens),
             noted: Mutex::default(),
-            locks: ServerLocks::default(),
+            locks: ServerLocks::new(reclaims),
             last_open: AtomicU64::new(0),
             root: OnceLock::new(),
             changes,
@@ -429,7 +431,11 @@ impl Local {
         if may_wait() { work() } else { self.pool.run(work).await }
     }
 
-    async fn execute(&self, caller: &Caller, operation: Operation) -> Result<Outcome, Errno> {
+    pub(super) async fn execute(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+    ) -> Result<Outcome, Errno> {
         MOUNT_DIRECT_OPERATIONS.count(&operation);
         let syncs = operation.syncs();
         let (export, opens, caller) = (self.export.clone(), self.opens.clone(), caller.clone());
@@ -520,7 +526,10 @@ impl Local {
         }
     }
 
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+    pub(super) async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
         if self.terms.hard {
             return work.await;
         }
@@ -545,48 +554,4 @@ impl Drop for Unclaimed {
 /// Whether what [`Local::names_of`] has found is one: of attributes only the answer tells.
 fn is_of_directory(outcome: &Result<Outcome, Errno>) -> bool {
     !matches!(outcome, Ok(Outcome::Attr(attr)) if attr.kind != FileKind::Directory)
-}
-
-/// Whether others may remember what the operation changes, and have not been asked to forget it when the
-/// file was opened for writing; or must be kept from writing what it runs.
-const fn concerns_others(operation: &Operation) -> bool {
-    match operation {
-        // What is open for writing nobody remembers.
-        Operation::SetAttributes(set) => set.open.is_none(),
-        Operation::Open(open) => {
-            open.access.writes()
-                || open.flags.contains(OpenFlags::TRUNCATE)
-                || open.flags.contains(OpenFlags::EXECUTE)
-        }
-        Operation::MakeNode(_)
-        | Operation::MakeDir(_)
-        | Operation::MakeSymlink(_)
-        | Operation::Link(_)
-        | Operation::Unlink(_)
-        | Operation::RemoveDir(_)
-        | Operation::Rename(_)
-        | Operation::Create(_)
-        | Operation::SetXattr(_)
-        | Operation::RemoveXattr(_) => true,
-        Operation::Lookup(_)
-        | Operation::GetAttr(_)
-        | Operation::ReadLink(_)
-        | Operation::Read(_)
-        | Operation::Write(_)
-        | Operation::Flush(_)
-        | Operation::Release(_)
-        | Operation::Sync(_)
-        | Operation::ReadDir(_)
-        | Operation::SyncDir(_)
-        | Operation::NoteAccess(_)
-        | Operation::StatFsOf(_)
-        | Operation::CheckAccess(_)
-        | Operation::GetXattr(_)
-        | Operation::ListXattr(_)
-        | Operation::Fallocate(_)
-        | Operation::Seek(_)
-        | Operation::CopyRange(_)
-        | Operation::GetLock(_)
-        | Operation::SetLock(_) => false,
-    }
 }

@@ -28,6 +28,7 @@ mod compat;
 mod conflicts;
 mod creation;
 mod direct;
+mod direct_locks;
 mod early;
 mod file_turns;
 mod flights;

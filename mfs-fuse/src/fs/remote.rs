@@ -83,7 +83,7 @@ impl Remote {
 
     /// The terms of the mount, and an end when the caller wants no more.
     fn patience(&self, origin: &Origin<'_>) -> Patience {
-        let (asker, on_signal) = (origin.asker, origin.on_signal);
+        let asker = origin.asker;
         let (peers, node) = (Arc::clone(&self.peers), self.node);
         Patience {
             // A job has nothing but the tree of its home.
@@ -92,9 +92,7 @@ impl Remote {
             })),
             timeout: self.terms.timeo,
             hard: self.terms.hard,
-            interrupted: Some(Arc::new(move || {
-                if on_signal { asker.is_interrupted() } else { asker.is_killed() }
-            })),
+            interrupted: Some(Arc::new(origin.gives_up())),
         }
     }
 }

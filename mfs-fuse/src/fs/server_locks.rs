@@ -1,13 +1,13 @@
 //! Locks of jobs on files that are used directly: they are taken by mfsd, whose sessions they can leave when
 //! the job moves to another node. A lock that this process took could not: its description is its own.
 //!
-//! Locks of other processes are taken here, which is as fast as a local file; both are on the real file and
-//! exclude each other.
+//! Locks of other processes are taken here (`direct_locks`); both are on the real file and exclude each other.
 //!
 //! Lock order: `ServerLocks::inner` is a leaf.
 
 use std::collections::{HashMap, HashSet};
 
+use mfs::consent::Reclaims;
 use mfs::export::Opens;
 use mfs::sync::Mutex;
 use mfs::types::op::{self, LockFamily, LockKind, Operation, Outcome};
@@ -18,8 +18,9 @@ use super::local::{Local, Whole};
 use super::remote::Remote;
 
 /// What is locked at mfsd.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ServerLocks {
+    reclaims: Option<Reclaims>,
     inner: Mutex<Inner>,
 }
 
@@ -40,7 +41,7 @@ enum Whose {
 // === impl Local ===
 
 impl Local {
-    /// Executes at mfsd what is about a lock that is held there, or is to be; gives all else back.
+    /// Executes what is about a lock: at mfsd if it is held there, or is to be. Gives all else back.
     pub(super) async fn lock_there(
         &self,
         server: &Remote,
@@ -57,7 +58,7 @@ impl Local {
             return Err(operation);
         };
         if !self.locks.has(&file, open, &whose) && !origin.asker.is_apart() {
-            return Err(operation);
+            return Ok(self.lock_directly(server, origin, (open, operation)).await);
         }
         let theirs = match self.open_there(server, origin, open).await {
             Ok(theirs) => theirs,
@@ -127,6 +128,16 @@ impl Local {
 // === impl ServerLocks ===
 
 impl ServerLocks {
+    /// `reclaims`: those of mfsd, if the tree has one.
+    pub(super) fn new(reclaims: Option<Reclaims>) -> Self {
+        Self { reclaims, inner: Mutex::default() }
+    }
+
+    /// Whether some that mfsd had taken, for whichever mount, may be missing.
+    pub(super) fn are_being_reclaimed(&self) -> bool {
+        self.reclaims.as_ref().is_some_and(Reclaims::are_pending)
+    }
+
     fn has(&self, file: &FileId, open: OpenId, whose: &Whose) -> bool {
         let inner = self.inner.lock();
         match whose {

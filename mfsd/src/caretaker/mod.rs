@@ -145,7 +145,7 @@ impl Caretaker {
             take_all(table, needed, &nowhere)?.partition(of_peers);
         // At once: a local process need not wait for files that are not leased.
         let versions: HashMap<_, _> = opens.iter().filter_map(version).collect();
-        // Connections first: peers wait to hear that mfsd is gone.
+        // Connections first: peers wait to hear that mfsd is gone. And mounts of this node must know before locks go (`Reclaims`).
         let groups: Vec<_> = others.into_iter().filter(is_group).collect();
         // Without that there may be a conflict copy that is not needed.
         let [runtime, ..] = &own;

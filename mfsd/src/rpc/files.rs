@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mfs::clock;
-use mfs::consent::Consent;
+use mfs::consent::{Consent, Reclaimed};
 use mfs::export::{Delegation, Pool};
 use mfs::lease::Terms;
 use mfs::sync::Mutex;
@@ -90,6 +90,8 @@ pub(crate) struct FilesService<T: Tree> {
     ledger: Arc<Ledger>,
     /// When which of its clients is to be taken out. A leaf in the lock order.
     vanished: Mutex<Vec<(Duration, u64)>>,
+    /// Tells the mounts of this node when they may take locks by themselves.
+    reclaimed: Option<Reclaimed>,
     pub(super) calls: Calls,
     pub(super) sessions: Arc<SessionTable<T>>,
     pub(super) dispatch: Arc<Dispatch<T>>,
@@ -118,6 +120,13 @@ impl<T: Tree> FilesService<T> {
                 Consent::nowhere()
             })
         });
+        let reclaimed = settings.runtime.as_deref().and_then(|runtime| {
+            Reclaimed::open(runtime)
+                .inspect_err(|error| {
+                    tracing::warn!(%error, "mounts of this node may take locks that others have yet to reclaim");
+                })
+                .ok()
+        });
         let consent = Arc::new(consent);
         tree.heed_programs(Arc::clone(&consent));
         let terms = Terms {
@@ -130,6 +139,7 @@ impl<T: Tree> FilesService<T> {
             trust_root,
             ledger: Arc::new(ledger),
             vanished: Mutex::default(),
+            reclaimed,
             calls: Calls::default(),
             sessions: Arc::new(SessionTable::new(limits, lease_term)),
             dispatch: Arc::new(Dispatch {
@@ -263,6 +273,11 @@ impl<T: Tree> FilesService<T> {
             self.lapse(&session);
         }
         self.dispatch.settling.tick(clock::since_boot());
+        if let Some(reclaimed) =
+            self.reclaimed.as_ref().filter(|_| self.dispatch.settling.is_over())
+        {
+            reclaimed.announce();
+        }
         self.dispatch
             .settling
             .let_through(|(session, ino)| self.dispatch.coherence.is_asked_for_data(session, ino));

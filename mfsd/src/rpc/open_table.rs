@@ -49,8 +49,8 @@ pub(super) struct Held<O> {
     pub(super) fills: bool,
     /// Its data may be written past this daemon while it is open.
     pub(super) writes_past: Option<ChangeHold>,
-    /// It runs as a program.
-    runs: Option<ClaimHold>,
+    /// It runs as a program, or was locked through.
+    claim: Option<ClaimHold>,
     /// Its share of the peer's open files.
     _permit: OwnedSemaphorePermit,
 }
@@ -115,7 +115,7 @@ impl<O: Clone> OpenTable<O> {
                     writes: false,
                     fills: false,
                     writes_past: None,
-                    runs: None,
+                    claim: None,
                     _permit: permit,
                 };
                 self.opens.insert(id, State::Open(held));
@@ -221,10 +221,10 @@ impl<O: Clone> OpenTable<O> {
         }
     }
 
-    /// Lets the claim of a program last until `id` is closed.
-    pub(super) fn runs(&mut self, id: OpenId, claim: ClaimHold) {
+    /// Has the file of `id` claimed until that is closed, unless it is so.
+    pub(super) fn claim(&mut self, id: OpenId, claim: impl FnOnce() -> ClaimHold) {
         if let Some(State::Open(held)) = self.opens.get_mut(&id) {
-            held.runs = Some(claim);
+            held.claim.get_or_insert_with(claim);
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mfs::clock;
+use mfs::lease::Touch;
 use mfs::types::op::{LockFamily, LockKind, Operation, Outcome, SetLock};
 use mfs::types::{DataVersion, Errno, FileKind, InodeNo, Leases};
 use mfs::wire::{Failure, features};
@@ -65,9 +66,13 @@ impl<T: Tree> Dispatch<T> {
 
 impl<T: Tree> Job<T> {
     pub(super) fn run_lock(self, lock: SetLock) {
+        let ino = self.session.opens.lock().ino(lock.open);
+        if let Some(ino) = ino {
+            // If this daemon ends, the mount of this node then waits for the next before it locks the file by itself.
+            self.session.opens.lock().claim(lock.open, || self.dispatch.coherence.claim(ino));
+        }
         let answer = self.attempt_lock(&lock);
         let held = matches!(answer, Err(Failure::File(Errno::Again)));
-        let ino = self.session.opens.lock().ino(lock.open);
         match (held && lock.wait, ino) {
             (true, Some(ino)) => self.wait(lock, ino),
             _ => {
@@ -82,6 +87,17 @@ impl<T: Tree> Job<T> {
                 dispatch.released(freed);
             }
         }
+    }
+
+    /// What is to be returned before a lock is told of that may be held over: it goes before the lease to open its file.
+    pub(super) fn found_held_over(&self, answer: &Answer) -> Option<Touch> {
+        let (Operation::GetLock(get), Ok(Outcome::Lock(found))) = (&self.operation, answer) else {
+            return None;
+        };
+        let is_doubtful = found.may_be_held_over() && self.change.is_none();
+        let ino = self.session.opens.lock().ino(get.open).filter(|_| is_doubtful)?;
+        let coherence = &self.dispatch.coherence;
+        coherence.do_others_hold_handle(self.session.id, ino).then_some((ino, Leases::HANDLE))
     }
 
     fn attempt_lock(&self, lock: &SetLock) -> Answer {

@@ -398,7 +398,7 @@ impl<T: Tree> Job<T> {
     }
 
     /// Executes it, with what may be remembered of the answer. Those of which it tells what they were before somebody
-    /// wrote them who keeps that back: then it is as if it had not been executed.
+    /// wrote or unlocked them who keeps that back: then it is as if it had not been executed.
     fn attempt_telling(&self, operation: Operation) -> Result<(Answer, Granted), Vec<Touch>> {
         let (dispatch, session, effects) = (&self.dispatch, &self.session, self.effects());
         let mut telling = dispatch.begin_telling(session, &effects);
@@ -411,13 +411,14 @@ impl<T: Tree> Job<T> {
                 answer
             }
         };
-        let kept_back = dispatch.found_kept_back(&self.operation, &mut answer);
+        let mut kept_back = dispatch.found_kept_back(&self.operation, &mut answer);
+        kept_back.extend(self.found_held_over(&answer));
         if !kept_back.is_empty() {
             return Err(kept_back);
         }
         self.note(&answer);
         if let Some((open, claim)) = program {
-            session.opens.lock().runs(open, claim);
+            session.opens.lock().claim(open, || claim);
         }
         self.put_contents(&mut answer);
         dispatch.note_removed(session, &self.operation, &answer);

@@ -198,6 +198,11 @@ impl Coherence {
         self.held(session, ino).contains(Leases::HANDLE)
     }
 
+    /// Whether any other may.
+    pub(in crate::rpc) fn do_others_hold_handle(&self, session: SessionId, ino: InodeNo) -> bool {
+        self.has_holder(ino, |holder, held| holder != session && held.contains(Leases::HANDLE))
+    }
+
     /// A session gives the lease back without having been asked, and takes no grant of it that is under way.
     pub(in crate::rpc) fn has_returned_handle(&self, session: SessionId, ino: InodeNo) {
         self.step(Event::Closed(session, (ino, Leases::HANDLE)));
