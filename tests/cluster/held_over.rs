@@ -21,7 +21,7 @@ fn python(node: Node<'_>, program: &str) {
     node.run(&format!("python3 -I -c \"{BASE}{program}\""));
 }
 
-fn with_base(setup: Setup) -> Cluster {
+pub(super) fn with_base(setup: Setup) -> Cluster {
     let cluster = setup.up();
     let make = "connect('rwc').execute('CREATE TABLE t AS WITH n(k) AS (SELECT 1 UNION ALL SELECT k + 1 FROM n WHERE k < 200) SELECT 0 AS i, zeroblob(900) FROM n')";
     python(cluster.node(2), make);
