@@ -16,6 +16,8 @@ cases! {
         a_file_is_removed_by_one,
         a_directory_is_removed_by_one,
         a_file_is_renamed_by_one,
+        of_two_who_make_the_same_renamings_one_makes_each,
+        an_open_file_follows_its_own_renamings,
         a_rename_without_replacing_has_one_winner,
         renames_over_one_name_leave_one_whole_file,
         a_directory_is_removed_or_filled_never_both,
@@ -103,6 +105,38 @@ fn a_file_is_renamed_by_one(two: &Two<'_>) {
     let rename =
         |actor: &Actor, name: &str, own: &str| actor.rename(name, &format!("{name}-{own}"));
     one_wins(two, |name| two.given(name, b""), rename, Errno::NOENT);
+}
+
+/// As workers claim jobs: files and directories, within a directory and between two.
+fn of_two_who_make_the_same_renamings_one_makes_each(two: &Two<'_>) {
+    const JOBS: usize = 40;
+    for (queue, make, taken) in [("d", "touch", "d"), ("e", "touch", "t"), ("f", "mkdir", "f")] {
+        two.maker()
+            .shell(&format!("mkdir -p {queue} {taken} && cd {queue} && {make} $(seq {JOBS})"));
+        let claim = |actor: &Actor| {
+            actor.list(queue).unwrap();
+            let moves = (1..=JOBS).map(|job| {
+                actor.rename(&format!("{queue}/{job}"), &format!("{taken}/taken-{job}"))
+            });
+            moves
+                .inspect(|moved| assert!(matches!(moved, Ok(()) | Err(Errno::NOENT)), "{moved:?}"))
+                .flatten()
+                .count()
+        };
+        let (first, second) = two.together(claim, claim);
+        assert_eq!(first + second, JOBS, "{make} from {queue} to {taken}");
+    }
+}
+
+/// What keeps two from making the same renaming must not take the name from the kernel's file.
+fn an_open_file_follows_its_own_renamings(two: &Two<'_>) {
+    let program = "import os; f = os.open('a', os.O_RDONLY)
+for old, new in ['ab', 'bc', 'ca', 'ad']: os.rename(old, new)
+print(os.path.basename(os.readlink(f'/proc/self/fd/{f}')))";
+    for actor in [&two.a, &two.b] {
+        two.given("a", b"");
+        assert_eq!(actor.shell(&format!("python3 -c \"{program}\"; rm d")).trim(), "d");
+    }
 }
 
 fn a_rename_without_replacing_has_one_winner(two: &Two<'_>) {

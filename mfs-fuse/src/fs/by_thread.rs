@@ -37,6 +37,11 @@ impl<T, const MOST: usize> ByThread<T, MOST> {
         known.iter_mut().rfind(|(other, _)| *other == thread).map(|(_, noted)| work(noted))
     }
 
+    /// The same of all threads.
+    pub(super) fn with_all(&self, work: impl FnMut(&mut T)) {
+        self.known.lock().iter_mut().map(|(_, noted)| noted).for_each(work);
+    }
+
     /// Lets `work`, which takes no lock, change whether and what is known of a thread. For a new one the thread may be forgotten that
     /// was renewed longest ago.
     pub(super) fn renew<R>(&self, thread: u32, work: impl FnOnce(&mut Option<T>) -> R) -> R {

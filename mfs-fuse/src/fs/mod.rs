@@ -47,6 +47,7 @@ mod io;
 mod job;
 mod kept_listings;
 mod known;
+mod last_found;
 pub mod later;
 mod listing;
 pub mod local;
@@ -109,6 +110,7 @@ pub use self::io::{Keeps, Opened};
 use self::kept_listings::KeptListings;
 pub use self::kept_listings::OpenedDirectory;
 pub use self::known::Believed;
+use self::last_found::LastFound;
 pub use self::listing::Page;
 pub use self::moved::NameCache;
 use self::preloads::Preloads;
@@ -182,6 +184,7 @@ pub struct MountedFs {
     kept_listings: KeptListings,
     unfinished: Unfinished,
     moves: Moves,
+    last_found: LastFound,
     points: Points,
     bound: Bound,
     /// Who knows which processes are being restored.
@@ -281,6 +284,7 @@ impl MountedFs {
             kept_listings: KeptListings::default(),
             unfinished: Unfinished::default(),
             moves: Moves::default(),
+            last_found: LastFound::default(),
             points: Points::default(),
             bound: Bound::default(),
             restored: Restored::default(),

@@ -204,17 +204,26 @@ impl MountedFs {
         if entry.attr.kind == FileKind::Socket {
             self.bound.saw(parent, name);
         }
+        let home = entry.attr.ino;
+        let subject = || Subject::File { node, file: entry.file.clone(), home };
+        let beside =
+            || Attr { ino: self.inodes.admit_beside(&subject(), home), ..entry.attr.clone() };
         if entry.attr.kind != FileKind::Directory {
+            if entry.attr.nlink == 1
+                && self.is_found_twice(asker, (parent, name), (node, home))
+                && self.inodes.number_of(&subject()).is_some()
+            {
+                return beside();
+            }
             let attr = self.admit(node, entry);
             self.has_found_file(asker, attr.ino);
             return attr;
         }
-        let home = entry.attr.ino;
-        let subject = Subject::File { node, file: entry.file.clone(), home };
-        let is_moved = self.inodes.is_moved(&subject, parent);
-        if is_moved && asker.is_in_rename() {
-            let ino = self.inodes.admit_beside(&subject, home);
-            return Attr { ino, ..entry.attr };
+        let before = self.inodes.place_of(&subject());
+        let is_moved = before.as_ref().is_some_and(|(directory, _)| *directory != parent);
+        // Within one directory the kernel could move it, and might take it for both names then (`last_found`).
+        if (is_moved || before.is_some_and(|(_, called)| called != *name)) && asker.is_in_rename() {
+            return beside();
         }
         let attr = self.admit(node, entry);
         self.has_found(asker, attr.ino);

@@ -429,6 +429,7 @@ impl MountedFs {
             _ => self.gone(&target, errno),
         })?;
         self.inodes.renamed(kernels.0, kernels.1, exchange);
+        self.last_found.renamed(kernels.0, kernels.1, exchange);
         let at = |parent, (home, name): (InodeNo, &FileName)| NamedAt {
             parent,
             home,

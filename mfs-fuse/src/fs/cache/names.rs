@@ -309,6 +309,17 @@ impl NodeCache {
         self.inner.lock().names.of(clock::now(), file).filter(is_twin).cloned().collect()
     }
 
+    /// Whether the kernel may find a file by a name, and not by this one.
+    pub(in crate::fs) fn is_believed_otherwise(
+        &self,
+        file: InodeNo,
+        (parent, name): (InodeNo, &FileName),
+    ) -> bool {
+        let inner = self.inner.lock();
+        let mut names = inner.names.of(clock::now(), file).peekable();
+        names.peek().is_some() && names.all(|at| (at.parent, &at.name) != (parent, name))
+    }
+
     /// The file that the kernel may find by a name, also if that name is not remembered any more.
     pub(in crate::fs) fn believed_at(
         &self,

@@ -194,11 +194,11 @@ impl InodeMap {
         known.is_some_and(|known| inner.by_subject.get(&known.subject) != Some(&number))
     }
 
-    /// Whether the kernel has this directory in another one.
-    pub fn is_moved(&self, subject: &Subject, parent: InodeNo) -> bool {
+    /// In which directory the kernel has this one, and by which name.
+    pub fn place_of(&self, subject: &Subject) -> Option<(InodeNo, FileName)> {
         let inner = self.inner.lock();
         let known = inner.by_subject.get(subject).and_then(|number| inner.by_number.get(number));
-        known.and_then(|known| known.place.as_deref()).is_some_and(|(place, _)| *place != parent)
+        known?.place.as_deref().cloned()
     }
 
     /// Whether the kernel has this directory here.
@@ -342,16 +342,17 @@ impl InodeMap {
         if !known.is_made_up {
             inner.hide(number, known.shown);
         }
-        // It may have been the second number of something.
-        if inner.by_subject.get(&known.subject) == Some(&number) {
-            inner.by_subject.remove(&known.subject);
-        } else if known.is_made_up {
-            return None; // what the kernel keeps of the file it has under its own
-        }
         if let Some(place) = known.place
             && inner.by_place.get(&*place) == Some(&number)
         {
             inner.by_place.remove(&*place);
+        }
+        // It may have been the second number of something.
+        let own = inner.by_subject.get(&known.subject).copied();
+        if own == Some(number) {
+            inner.by_subject.remove(&known.subject);
+        } else if known.is_made_up || own.is_some() {
+            return None; // what the kernel keeps of the file it has under its own
         }
         Some(Arc::unwrap_or_clone(known.subject))
     }

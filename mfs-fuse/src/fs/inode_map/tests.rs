@@ -83,18 +83,19 @@ fn a_directory_is_where_it_was_found_or_moved_to_last() {
     let name = |name: &'static str| FileName::parse(name.as_bytes()).unwrap();
     let (a, b) = (file(b"a"), file(b"b"));
     let [one, two] = [&a, &b].map(|subject| map.admit(subject, number(50)));
-    assert!(!map.is_moved(&a, number(2)), "it is nowhere yet");
+    let at = |parent, called| Some((number(parent), name(called)));
+    assert_eq!(map.place_of(&a), None);
     map.place(one, number(2), &name("x"));
     map.place(two, number(3), &name("y"));
-    assert!(!map.is_moved(&a, number(2)) && map.is_moved(&a, number(3)));
+    assert_eq!(map.place_of(&a), at(2, "x"));
     map.renamed((number(2), &name("x")), (number(3), &name("y")), true);
-    assert!(map.is_moved(&a, number(2)) && map.is_moved(&b, number(3)));
+    assert_eq!([&a, &b].map(|it| map.place_of(it)), [at(3, "y"), at(2, "x")]);
     map.renamed((number(3), &name("y")), (number(2), &name("y")), false);
-    assert!(!map.is_moved(&a, number(2)), "back");
+    assert_eq!(map.place_of(&a), at(2, "y"));
     let beside = map.admit_beside(&a, one);
     assert_eq!(map.find(beside), Some(a.clone()));
     assert!(map.is_beside(beside) && !map.is_beside(one));
-    map.forget(beside, 1);
+    assert_eq!(map.forget(beside, 1), None, "the kernel has it yet");
     assert_eq!(map.number_of(&a), Some(one));
 }
 
