@@ -26,7 +26,7 @@ MOUNTS_BEFORE = {"mounts": 1000}
 # Groups for which the home keeps times of access as most do (relatime), and before each round no file was read for long.
 UNREAD = {"unread", "afterwards"}
 # Programs that a group runs and a machine may lack; the packages of Debian have the same names.
-PROGRAMS = {"trees": ["rsync", "unzip"], "searches": ["g++"]}
+PROGRAMS = {"trees": ["rsync", "unzip"], "searches": ["g++"], "renames": ["rsync"]}
 
 
 def each(command):
@@ -313,6 +313,20 @@ def replaced(directory, _inputs):
     yield "git add, one of them", at("cd d && git init -q && git add .") / 300
     yield "cp -r of all that", at("cp -r d e")
     at("rm -rf d e")
+
+
+def renames(directory, inputs):
+    """The directories are synced within the time: their home may rename later."""
+    at = lambda line: timed(f"cd {directory} && {line} && sync d e") / 500
+    program = "import os\nfor n in range(500):\n  with open('e/.new', 'w') as file: file.write('x' * 900)\n  os.rename('e/.new', f'e/{%s}')"
+    save = lambda name: at(f'ls e && {sys.executable} -c "{program % name}"')
+    at(f"mkdir d e && {inputs}/loops create d 500 4096 1 600")
+    yield "rename one of 500 files", at(f"{inputs}/loops rename d 500 4096 1 600")
+    yield "mv them into another directory", at("ls e && mv d/* e")
+    yield "rsync them back", at("ls d && rsync -a e/ d")
+    yield "Python saves a new file by way of another name", save("n")
+    yield "the same file each time", save("0")
+    run(f"cd {directory} && rm -r d e")
 
 
 def unread(directory, inputs):
@@ -1001,7 +1015,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered, "watched": watched,
     "steps": steps, "around": around, "repeats": repeats, "queries": queries, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
-    "replaced": replaced, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
+    "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
     "buckets": buckets, "many-buckets": many_buckets}
 

@@ -398,6 +398,8 @@ mod tests {
                 flags,
                 known: Vec::new(),
                 returns: false,
+                late: false,
+                seen: None,
             })
         };
         let operation = rename(RenameFlags::empty());
