@@ -170,8 +170,17 @@ impl fuser::Filesystem for Port {
         flags: fuser::RenameFlags,
         reply: fuser::ReplyEmpty,
     ) {
-        let names = [(ino(parent), fs::name(name)), (ino(new_parent), fs::name(new_name))];
-        self.move_name(asker(r), names, RenameFlags::from_bits(flags.bits()), reply);
+        let asker = asker(r);
+        let (from, to) = ((ino(parent), fs::name(name)), (ino(new_parent), fs::name(new_name)));
+        self.answer_itself(
+            self.fs.may_change_directly(from.0),
+            "rename",
+            reply,
+            move |fs| async move {
+                let flags = RenameFlags::from_bits(flags.bits()).ok_or(Errno::Inval)?;
+                fs.rename(&Request::of(asker), (from.0, from.1?), (to.0, to.1?), flags).await
+            },
+        );
     }
 
     fn link(

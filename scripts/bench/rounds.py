@@ -316,7 +316,7 @@ def replaced(directory, _inputs):
 
 
 def renames(directory, inputs):
-    """The directories are synced within the time: their home may rename later."""
+    """The directories are synced within the time: their home may make changes later."""
     at = lambda line: timed(f"cd {directory} && {line} && sync d e") / 500
     program = "import os\nfor n in range(500):\n  with open('e/.new', 'w') as file: file.write('x' * 900)\n  os.rename('e/.new', f'e/{%s}')"
     save = lambda name: at(f'ls e && {sys.executable} -c "{program % name}"')

@@ -271,10 +271,6 @@ operations! {
         known: Vec<FileId>,
         /// It gives back the lease to open the last of those unasked, which is replaced.
         returns: bool,
-        /// A program was answered before this was sent: EIO if it would move or replace another file than the known ones.
-        late: bool,
-        /// Then the version that the replaced one had: EIO if others have written it since.
-        seen: Option<DataVersion>,
     } -> Done(());
 
     /// Opens a file (not a FIFO, socket or device: those are local objects of each node) or a

@@ -104,8 +104,6 @@ impl From<Operation> for Body {
                 flags: o.flags.bits(),
                 known: o.known.iter().map(raw_file).collect(),
                 returns: o.returns,
-                late: o.late,
-                seen: o.seen.map(Into::into),
             }),
             Operation::Open(o) => Self::Open(v1::Open {
                 file: raw_file(&o.file),
@@ -308,8 +306,6 @@ impl TryFrom<Body> for Operation {
                 flags: field::flags("rename.flags", o.flags)?,
                 known: decode_known("rename.known", &o.known)?,
                 returns: o.returns,
-                late: o.late,
-                seen: o.seen.map(TryInto::try_into).transpose()?,
             }
             .into(),
             Body::Open(o) => op::Open {

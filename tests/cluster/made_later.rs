@@ -47,7 +47,7 @@ pub(super) fn run(cluster: &Cluster, name: &str, program: &str, then: impl FnOnc
 }
 
 /// Has n2's mfsd stand still at this fail point, until `/run/mfs/go-on` is written there.
-pub(super) fn hold(cluster: &Cluster, point: &str) {
+fn hold(cluster: &Cluster, point: &str) {
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.run("mkfifo /run/mfs/go-on");
     n2.kill_daemon();

@@ -50,7 +50,6 @@ mod ranks;
 mod read_around;
 mod recalls;
 mod remembered;
-mod renamed_later;
 mod requests;
 mod rounds;
 mod scattered_stores;

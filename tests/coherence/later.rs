@@ -15,8 +15,6 @@ cases! {
         what_both_make_is_made_once,
         a_removed_file_is_gone_for_whoever_looks,
         a_removed_directory_is_gone_for_whoever_looks,
-        a_renamed_file_has_its_new_name_for_whoever_looks,
-        what_both_rename_is_renamed_once,
         a_name_that_another_kernel_knows_is_gone_at_once,
         a_directory_has_its_new_time_at_once,
         what_is_set_of_a_directory_holds_at_once_and_in_its_order,
@@ -158,59 +156,6 @@ fn a_removed_file_is_gone_for_whoever_looks(two: &Two<'_>) {
     }
     assert_eq!(two.b.pread(held, 3, 0).unwrap(), b"f50", "it is open");
     two.b.rmdir("d").unwrap();
-}
-
-/// Within a directory or between two, to a free name or over a file; with its last bytes kept back or not.
-fn a_renamed_file_has_its_new_name_for_whoever_looks(two: &Two<'_>) {
-    for case in 0..48 {
-        let (look, is_across, replaces) = (case % 12, case / 12 % 2 == 1, case / 24 == 1);
-        let (mover, other) = if case % 5 == 0 { (&two.b, &two.a) } else { (&two.a, &two.b) };
-        let (from, to) =
-            (format!("d{case}"), format!("{}{case}", if is_across { "e" } else { "d" }));
-        let (old, new) = (format!("{from}/old"), format!("{to}/new"));
-        mover.mkdir(&from).unwrap();
-        if is_across {
-            mover.mkdir(&to).unwrap();
-        }
-        if replaces {
-            mover.put(&new, b"replaced").unwrap();
-            mover.stat(&new).unwrap();
-        }
-        let file = mover.open(&old, O_WRONLY | O_CREAT | O_EXCL).unwrap();
-        let before = mover.stat(&old).unwrap();
-        mover.write(file, b"text").unwrap();
-        if case % 7 < 3 {
-            mover.close(file).unwrap();
-        }
-        mover.rename(&old, &new).unwrap();
-        let looker = if look < 6 { other } else { mover };
-        match look % 6 {
-            0 => assert_eq!(looker.stat(&old).map(drop), Err(Errno::NOENT), "{case}"),
-            1 => assert_eq!(looker.text(&new), Ok("text".to_owned()), "{case}"),
-            2 => assert_eq!(looker.list(&to), Ok(vec!["new".to_owned()]), "{case}"),
-            3 => looker.put(&old, b"anew").unwrap(),
-            4 => looker.rename(&new, &old).unwrap(),
-            _ => assert_eq!(looker.stat(&new).unwrap().ino, before.ino, "{case}"),
-        }
-        let name = if look % 6 == 4 { &old } else { &new };
-        let [ours, theirs] = [mover, other].map(|actor| actor.stat(name).unwrap());
-        assert_eq!((ours.ino, ours.changed), (before.ino, theirs.changed), "{case}");
-        assert_eq!(other.text(name).unwrap(), "text", "{case}");
-    }
-}
-
-fn what_both_rename_is_renamed_once(two: &Two<'_>) {
-    ["d", "e"].into_iter().for_each(|name| two.a.mkdir(name).unwrap());
-    let names = names();
-    names.iter().for_each(|name| two.a.put(&format!("d/{name}"), b"").unwrap());
-    let move_all = |actor: &Actor| {
-        let moved =
-            |name: &&String| actor.rename(&format!("d/{name}"), &format!("e/{name}")).is_ok();
-        names.iter().filter(moved).count()
-    };
-    let (first, second) = two.together(move_all, move_all);
-    assert_eq!(first + second, names.len());
-    two.b.sees(Ok(names.clone()), |b| b.list("e"));
 }
 
 /// Also for who stands in it, and has had it open from before.

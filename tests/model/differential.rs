@@ -207,8 +207,6 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
                 flags: *flags,
                 known: Vec::new(),
                 returns: false,
-                late: false,
-                seen: None,
             };
             lab.call(caller, rename).map(done)
         }

@@ -162,8 +162,6 @@ fn the_state_directory_cannot_be_moved_removed_or_replaced() {
                 flags,
                 known: Vec::new(),
                 returns: false,
-                late: false,
-                seen: None,
             },
         )
     };

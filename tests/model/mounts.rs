@@ -209,8 +209,6 @@ fn a_path_is_hidden_wherever_its_directory_comes_from_and_stays_there() {
             flags,
             known: Default::default(),
             returns: false,
-            late: false,
-            seen: None,
         };
         assert_eq!(lab.call(&Caller::root(), rename), Err(Errno::Busy));
         unmount(lab.path("mounted"), UnmountFlags::DETACH).unwrap();

@@ -148,8 +148,6 @@ fn flags_that_are_not_known() {
         flags: 8,
         known: Vec::new(),
         returns: false,
-        late: false,
-        seen: None,
     };
     names("rename.flags", around(Body::Rename(rename), true));
     let mode = v1::CheckAccess { file: id(), mode: 8 };

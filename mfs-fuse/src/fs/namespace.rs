@@ -305,7 +305,6 @@ impl MountedFs {
             return Err(Errno::Stale); // its path leads to its new id
         }
         self.write_kept_for(request.asker, (file.node, file.home), None).await?;
-        self.cache.behind.doubt_attr((file.node, file.home));
         let link = op::Link { file: file.file, parent: place.file.clone(), name: name.clone() };
         self.make(request, place, (parent, name), link, Some(file.home)).await
     }
@@ -417,8 +416,6 @@ impl MountedFs {
             flags,
             known: change.known(),
             returns: replaced.is_some_and(|home| self.forgo_handle((source.node, home))),
-            late: false,
-            seen: None,
         };
         let parents = [kernels.0.0, kernels.1.0];
         let locked = parents.map(|parent| self.cache.pages.locked.hold(parent));

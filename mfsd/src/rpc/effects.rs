@@ -398,8 +398,6 @@ mod tests {
                 flags,
                 known: Vec::new(),
                 returns: false,
-                late: false,
-                seen: None,
             })
         };
         let operation = rename(RenameFlags::empty());

@@ -205,8 +205,6 @@ impl Mount {
             flags: RenameFlags::NOREPLACE,
             known: Vec::new(),
             returns: false,
-            late: false,
-            seen: None,
         };
         self.call(rename).await.map_err(|e| ("rename", e))?;
         let link = Link { file, parent: made.file.clone(), name: last.clone() };

@@ -71,8 +71,6 @@ fn every_operation() -> Vec<Operation> {
             flags: RenameFlags::empty(),
             known: Vec::new(),
             returns: false,
-            late: false,
-            seen: None,
         }
         .into(),
         Open { file: parent.clone(), open, access, flags, proof: None }.into(),
@@ -207,8 +205,6 @@ async fn workload(peers: &Peers, node: NodeId) -> Result<(), (Errno, &'static st
             flags: RenameFlags::empty(),
             known: Vec::new(),
             returns: false,
-            late: false,
-            seen: None,
         }
         .into(),
         lock(LockKind::Unlock).into(),

@@ -51,10 +51,9 @@ fn namespace() -> impl Strategy<Value = Operation> {
             late
         }
         .into()),
-        (at(), at(), rename_flags(), known(), any::<[bool; 2]>(), option::of(version())).prop_map(
-            |((parent, name), (new_parent, new_name), flags, known, [returns, late], seen)| {
-                Rename { parent, name, new_parent, new_name, flags, known, returns, late, seen }
-                    .into()
+        (at(), at(), rename_flags(), known(), any::<bool>()).prop_map(
+            |((parent, name), (new_parent, new_name), flags, known, returns)| {
+                Rename { parent, name, new_parent, new_name, flags, known, returns }.into()
             }
         ),
         (file(), open(), access(), open_flags(), option::of(proof())).prop_map(

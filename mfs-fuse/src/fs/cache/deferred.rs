@@ -101,42 +101,7 @@ impl Deferred {
         Self::begin(node, now, (at, name), (Name::File(file, ino), Name::Absent))
     }
 
-    /// Begins to move the file of the first name to the second. `None` unless each is known to lead to its file, or to none, and the
-    /// leases for this are held.
-    pub fn renaming(
-        node: &Arc<NodeCache>,
-        now: Duration,
-        names: [(Reached<'_>, &FileName, Option<&Entry>); 2],
-    ) -> Option<[Self; 2]> {
-        let [(from, old, moved), (to, new, replaced)] = names;
-        let (moved, replaced) = (Name::from(moved?), replaced.map_or(Name::Absent, Name::from));
-        // First the one that may be unknown: the directory of one that is begun in vain is forgotten.
-        let target = Self::begin(node, now, (to, new), (replaced, moved.clone()))?;
-        let mut source = Self::begin_name(node, now, (from, old), (moved, Name::Absent))?;
-        // Twice they would overlap, and no answer would bring the times back.
-        if from.home != to.home {
-            source.change_times();
-        }
-        Some([source, target])
-    }
-
     fn begin(
-        node: &Arc<NodeCache>,
-        now: Duration,
-        name: (Reached<'_>, &FileName),
-        change: (Name, Name),
-    ) -> Option<Self> {
-        let mut deferred = Self::begin_name(node, now, name, change)?;
-        deferred.change_times();
-        Some(deferred)
-    }
-
-    fn change_times(&mut self) {
-        let touches = [(self.directory, Leases::ATTRIBUTES)];
-        self.attributes = Some(Changing::begin(Arc::clone(&self.node), &touches));
-    }
-
-    fn begin_name(
         node: &Arc<NodeCache>,
         now: Duration,
         (at, name): (Reached<'_>, &FileName),
@@ -153,8 +118,10 @@ impl Deferred {
                 inner.correct_name(directory, name, Some((now, becomes)));
             })
         })?;
+        let attributes =
+            Some(Changing::begin(Arc::clone(node), &[(directory, Leases::ATTRIBUTES)]));
         let (node, name) = (Arc::clone(node), name.clone());
-        Some(Self { node, directory, name, attributes: None, outcome: None })
+        Some(Self { node, directory, name, attributes, outcome: None })
     }
 
     /// Its home has answered; the name leads to this file, or to none, unless that is an error.

@@ -3,6 +3,7 @@
 //! A home that is away is waited for as with `hard`, so that the session knows what has become of the request. Its lease is over by then, and somebody else may have made a file of this
 //! name: then this one becomes a conflict copy beside that, so that neither is lost.
 
+use std::convert::Infallible;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +18,6 @@ use mfs::types::{Caller, DataVersion, Errno, FileName, OpenFlags, OpenId};
 use tokio::time::timeout;
 
 use super::UnderWay;
-use super::insisting::Insisting;
 use super::unmade::{Stage, Unmade};
 use crate::fs::backing::{Backing, Origin};
 use crate::fs::cache::Deferred;
@@ -26,6 +26,7 @@ use crate::fs::home_open::HomeOpen;
 use crate::fs::inode_map::Subject;
 use crate::fs::io::attr_of;
 use crate::fs::remote::Remote;
+use crate::fs::write_back::{RETRY, is_away};
 use crate::fs::write_behind::LATEST;
 use crate::fs::{MountedFs, Place};
 
@@ -196,9 +197,29 @@ impl Making {
 
     /// Waits for the answer however long the home is away.
     async fn insist<C: Call>(&self, call: C) -> Answered<C::Output> {
-        // Who has asked may have ended.
-        let origin = Origin::of(self.unmade.maker.detached(), &self.caller);
-        let under_way = std::slice::from_ref(&self.under_way);
-        Insisting::new(&self.remote, origin, &self.create.parent, under_way).call(call).await
+        let (patient, origin) = (self.remote.without_time_limit(), self.origin());
+        tokio::select! {
+            biased;
+            answer = patient.call_leased(&origin, call) => answer,
+            never = self.tell_while_away() => match never {},
+        }
+    }
+
+    /// Has programs that wait for the file hear what they would if they asked its home themselves.
+    async fn tell_while_away(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(RETRY).await;
+            let look = op::StatFsOf { file: self.create.parent.clone() };
+            if let Err(errno) = self.remote.call(&self.origin(), look).await
+                && is_away(errno)
+            {
+                self.under_way.failed.send_replace(errno);
+            }
+        }
+    }
+
+    /// Who has asked may have ended.
+    fn origin(&self) -> Origin<'_> {
+        Origin::of(self.unmade.maker.detached(), &self.caller)
     }
 }

@@ -6,8 +6,7 @@
 //!
 //! A removal is ready at once, that of a directory when those in it are done (`removal`); who removes a tree has its leases fetched
 //! ahead (`clearing`). A new file waits for its bytes and its closing (`unmade`), and goes with them by one
-//! message (`making`). A renaming is a change of two names, and follows the bytes of its file (`renaming`).
-//! A directory's own attributes come after all in it (`setting`). What is ready leaves with others (`batch`). Changes of different names are under way beside one another;
+//! message (`making`). A directory's own attributes come after all in it (`setting`). What is ready leaves with others (`batch`). Changes of different names are under way beside one another;
 //! whatever else concerns their directory, their name or their file has them sent, and waits until they are done.
 //!
 //! What could not be done is told by the next fsync(2) of its directory, and logged. Programs then wait for that home for a
@@ -18,10 +17,8 @@
 mod batch;
 mod clearing;
 mod habit;
-mod insisting;
 mod making;
 mod removal;
-mod renaming;
 mod setting;
 mod unmade;
 
@@ -51,10 +48,6 @@ use super::write_behind::unless_killed;
 
 /// Most of them at a time: who makes more waits.
 const MOST: usize = 64;
-
-/// A file of more bytes that loses its name waits for no batch: its room may be needed for what is written next. And no more than
-/// this is written before a renaming, for which others may be waiting.
-const SMALL: u64 = 1 << 20;
 
 /// What is under way.
 #[derive(Debug, Default)]
@@ -274,21 +267,6 @@ impl MountedFs {
     /// The home is out of reach; EINTR if who waits is killed.
     pub(super) async fn settle_later(&self, asker: Asker, file: Key) -> Result<bool, Errno> {
         self.cache.later.of_file(file).tried_for(asker).await
-    }
-
-    /// The same for a name in a directory, by the kernel's number of that. Its next change may then be made later again.
-    pub async fn settle_name(
-        &self,
-        asker: Asker,
-        parent: InodeNo,
-        name: &FileName,
-    ) -> Result<bool, Errno> {
-        let directory = self.cache.later.is_any().then(|| self.home_of(parent)).flatten();
-        let is_it = |change: &Change| {
-            Some(change.directory) == directory
-                && matches!(&change.part, Part::Name(own) if own == name)
-        };
-        self.cache.later.hurry(is_it).tried_for(asker).await
     }
 
     /// What a directory is like in which names are being changed or just were, for who does not ask for its times: the kernel looks whether

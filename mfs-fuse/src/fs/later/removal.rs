@@ -10,12 +10,15 @@ use mfs::clock::since_boot;
 use mfs::types::op::{self, Call, Entry};
 use mfs::types::{Caller, DataVersion, FileId, FileKind, FileName, InodeNo};
 
-use super::{Part, SMALL, UnderWay};
+use super::{Part, UnderWay};
 use crate::fs::MountedFs;
 use crate::fs::backing::{Backing, Origin};
 use crate::fs::cache::{Changing, Deferred, NamedAt, NodeCache, Reached};
 use crate::fs::inode_map::Subject;
 use crate::fs::process::Asker;
+
+/// A file of more bytes waits for no batch: its room may be needed for what is written next.
+const SMALL: u64 = 1 << 20;
 
 /// A removal that a program is answered for.
 #[derive(Debug)]

@@ -104,16 +104,6 @@ impl MountedFs {
 // === impl WriteBehind ===
 
 impl WriteBehind {
-    /// What a leased file is like but for what is kept back or on its way, if that is no more than so many bytes.
-    pub(in crate::fs) fn attr_beside(&self, key: Key, most: u64) -> Option<Attr> {
-        let files = self.files.lock();
-        let file = files.get(&key).filter(|file| file.leased)?;
-        let kept = file.batch.as_ref().map_or(0, |batch| batch.parts.bytes());
-        let (attr, sent) =
-            file.attr.clone().map(|attr| (attr, 0)).or_else(|| file.sending.clone())?;
-        ((kept + sent) as u64 <= most).then_some(attr)
-    }
-
     /// Whether something of a file is kept back, and more may be.
     fn keeps(&self, key: Key) -> bool {
         self.files.lock().get(&key).is_some_and(|file| file.leased && file.batch.is_some())

@@ -98,8 +98,6 @@ struct File {
     known: DataVersion,
     /// What it is like at its home, while nothing is under way.
     attr: Option<Attr>,
-    /// What it was like before what is under way, and how many bytes that is.
-    sending: Option<(Attr, usize)>,
     /// When it was leased, or written last.
     used: Duration,
     /// What the lease has cost who is likely to write on, until it is given back.
@@ -174,7 +172,6 @@ impl WriteBehind {
                 leased: true,
                 known,
                 attr: None,
-                sending: None,
                 used: now,
                 price: None,
                 is_lasting: false,
@@ -295,7 +292,7 @@ impl WriteBehind {
         let mut files = self.files.lock();
         let file = files.get_mut(&key)?;
         let batch = file.batch.take()?;
-        file.sending = file.attr.take().map(|attr| (attr, batch.parts.bytes()));
+        file.attr = None;
         Some((batch, file.known))
     }
 
@@ -320,7 +317,7 @@ impl WriteBehind {
             if version.is_none() {
                 file.seen = None; // nobody knows what has become of it
             }
-            (file.attr, file.sending) = (attr.cloned(), None);
+            file.attr = attr.cloned();
         }
     }
 
@@ -358,10 +355,10 @@ impl WriteBehind {
         }
     }
 
-    /// The file gets another name; or the answer to a lock has come, which may be older than a change that was under way beside it.
+    /// The answer to a lock may be older than a change: the kernel lets both be under way at once.
     pub(super) fn doubt_attr(&self, key: Key) {
         if let Some(file) = self.files.lock().get_mut(&key) {
-            (file.attr, file.sending) = (None, None);
+            file.attr = None;
         }
     }
 

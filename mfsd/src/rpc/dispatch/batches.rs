@@ -15,7 +15,7 @@ use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use mfs::eager;
 use mfs::sync::Mutex;
 use mfs::telemetry::metrics::SERVER_CHANGES_BATCHED;
-use mfs::types::op::{Create, Operation, Rename, Unlink};
+use mfs::types::op::{Create, Operation, Unlink};
 use mfs::types::{FileId, SessionId};
 use mfs::wire::features;
 
@@ -110,10 +110,9 @@ impl<J> Batch<J> {
 // === impl Job ===
 
 impl<T: Tree> Job<T> {
-    /// Which batches it may join. None of these opens a file of others, which could wait for their leases.
+    /// Which batches it may join. Neither operation opens a file of others, which could wait for their leases.
     pub(super) fn batch_key(&self) -> Option<Key> {
         let (Operation::Unlink(Unlink { parent, .. })
-        | Operation::Rename(Rename { parent, late: true, .. })
         | Operation::Create(Create { parent, contents: Some(_), .. })) = &self.operation
         else {
             return None;
