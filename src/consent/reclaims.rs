@@ -54,9 +54,12 @@ impl Reclaims {
         Self(place(runtime))
     }
 
-    /// Whether there is no mfsd, or one that waits for the mounts of before. A daemon of an earlier build does not say.
+    /// Whether there is no mfsd, or one that waits for the mounts of before. Also if that cannot be found out; but daemons of
+    /// earlier builds make no such file.
     pub fn are_pending(&self) -> bool {
-        let holder = |file| fcntl_getlk(file, &FlockType::WriteLock.into());
-        File::open(&self.0).is_ok_and(|file| matches!(holder(file), Ok(None)))
+        match File::open(&self.0) {
+            Ok(file) => !matches!(fcntl_getlk(file, &FlockType::WriteLock.into()), Ok(Some(_))),
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        }
     }
 }
