@@ -54,16 +54,22 @@ impl LastFound {
 
 impl MountedFs {
     /// Takes note of the lookup of a file with one name. Whether it is within a rename(2) that may have found it by another already, be it
-    /// without asking.
-    pub(super) fn is_found_twice(&self, asker: Asker, at: (InodeNo, &FileName), file: Key) -> bool {
+    /// without asking. `is_known`: whether the kernel has the file at all.
+    pub(super) fn is_found_twice(
+        &self,
+        asker: Asker,
+        at: (InodeNo, &FileName),
+        file: Key,
+        is_known: impl FnOnce() -> bool,
+    ) -> bool {
         let differs = self.last_found.differs(asker.tid, file, at);
         if !differs && !self.cache.node(file.0).is_believed_otherwise(file.1, at) {
             return false;
         }
-        let renames = asker.is_in_rename();
-        if !renames {
+        let is_twice = is_known() && asker.is_in_rename();
+        if !is_twice {
             self.last_found.0.renew(asker.tid, |last| *last = Some((file, at.0, at.1.clone())));
         }
-        renames
+        is_twice
     }
 }

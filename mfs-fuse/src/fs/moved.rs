@@ -209,9 +209,9 @@ impl MountedFs {
         let beside =
             || Attr { ino: self.inodes.admit_beside(&subject(), home), ..entry.attr.clone() };
         if entry.attr.kind != FileKind::Directory {
+            let is_known = || self.inodes.number_of(&subject()).is_some();
             if entry.attr.nlink == 1
-                && self.is_found_twice(asker, (parent, name), (node, home))
-                && self.inodes.number_of(&subject()).is_some()
+                && self.is_found_twice(asker, (parent, name), (node, home), is_known)
             {
                 return beside();
             }
