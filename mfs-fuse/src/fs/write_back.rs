@@ -235,13 +235,12 @@ impl MountedFs {
     }
 
     /// Waits as long as the mount says.
-    pub(super) async fn within_terms(
+    pub(super) async fn within_terms<T>(
         &self,
-        settled: impl Future<Output = ()>,
-    ) -> Result<(), Errno> {
+        settled: impl Future<Output = T>,
+    ) -> Result<T, Errno> {
         if self.terms().hard {
-            settled.await;
-            return Ok(());
+            return Ok(settled.await);
         }
         tokio::time::timeout(self.terms().timeo, settled).await.map_err(|_| Errno::TimedOut)
     }

@@ -206,14 +206,6 @@ impl Awaited {
         }
         Ok(())
     }
-
-    /// The same for somebody who may be killed. Whether there were any.
-    async fn tried_for(self, asker: Asker) -> Result<bool, Errno> {
-        if self.0.is_empty() {
-            return Ok(false);
-        }
-        unless_killed(asker, self.tried()).await?.map(|()| true)
-    }
 }
 
 // === impl UnderWay ===
@@ -264,9 +256,18 @@ impl MountedFs {
     /// Waits until the home of a file or directory has done all that programs were answered of it. Whether there was anything.
     ///
     /// # Errors
-    /// The home is out of reach; EINTR if who waits is killed.
+    /// The home is out of reach, or takes longer than the mount allows; EINTR if who waits is killed.
     pub(super) async fn settle_later(&self, asker: Asker, file: Key) -> Result<bool, Errno> {
-        self.cache.later.of_file(file).tried_for(asker).await
+        self.await_later(asker, self.cache.later.of_file(file)).await
+    }
+
+    /// The same for these changes. They go on if he gives up.
+    async fn await_later(&self, asker: Asker, awaited: Awaited) -> Result<bool, Errno> {
+        if awaited.0.is_empty() {
+            return Ok(false);
+        }
+        // Boxed: nearly every operation comes by here, and its future would have the room for this.
+        Box::pin(unless_killed(asker, self.within_terms(awaited.tried()))).await??.map(|()| true)
     }
 
     /// What a directory is like in which names are being changed or just were, for who does not ask for its times: the kernel looks whether

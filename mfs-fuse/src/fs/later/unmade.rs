@@ -135,8 +135,8 @@ impl Unmade {
     }
 
     /// Has it made at once, and waits for that.
-    async fn made(&self, asker: Asker) -> Result<(), Errno> {
-        Awaited(vec![self.change.hurry()]).tried_for(asker).await?;
+    async fn made(&self, fs: &MountedFs, asker: Asker) -> Result<(), Errno> {
+        fs.await_later(asker, Awaited(vec![self.change.hurry()])).await?;
         match self.state.lock().stage {
             Stage::Made => Ok(()),
             Stage::Refused(errno) => Err(errno),
@@ -319,7 +319,7 @@ impl MountedFs {
     /// Why it could not be made; the home is out of reach; EINTR if who waits is killed.
     pub(in crate::fs) async fn make_file(&self, asker: Asker, ino: InodeNo) -> Result<bool, Errno> {
         match self.unmade.of_file(ino) {
-            Some(unmade) => unmade.made(asker).await.map(|()| true),
+            Some(unmade) => unmade.made(self, asker).await.map(|()| true),
             None => Ok(false),
         }
     }
@@ -327,7 +327,7 @@ impl MountedFs {
     /// The same for the file of an open.
     pub(in crate::fs) async fn make_open(&self, asker: Asker, fh: Fh) -> Result<(), Errno> {
         match self.unmade.of_open(fh) {
-            Some(unmade) => unmade.made(asker).await,
+            Some(unmade) => unmade.made(self, asker).await,
             None => Ok(()),
         }
     }
