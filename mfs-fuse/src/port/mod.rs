@@ -1,6 +1,8 @@
 //! `Port`: what every request of the kernel needs, and the way from a reader thread to tokio and back.
 //!
-//! Not here: the requests themselves (`dispatch`).
+//! Not here: the requests themselves (`dispatch`), and which changes are answered before they are made (`changes`).
+
+mod changes;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,9 +12,7 @@ use bytes::Bytes;
 use mfs::eager;
 use mfs::telemetry::metrics::{MOUNT_REQUESTS, MOUNT_REQUESTS_WAITING};
 use mfs::types::op::{LockKind, LockRange};
-use mfs::types::{
-    Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags, SetAttr, SetXattrMode, XattrName,
-};
+use mfs::types::{Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags};
 
 use crate::contain;
 use crate::escort::Company;
@@ -20,7 +20,7 @@ use crate::fs::handle_map::{Fh, Leaving};
 use crate::fs::process::Asker;
 use crate::fs::turns::Turns;
 use crate::fs::{
-    AttributedPage, Believed, MountedFs, Named, Opened, OpenedDirectory, Page, Request, WriteWay,
+    AttributedPage, MountedFs, Named, Opened, OpenedDirectory, Page, Request, WriteWay,
 };
 use crate::passthrough::{OpenReply, Passthrough};
 use crate::read_ahead::ReadAhead;
@@ -393,118 +393,6 @@ impl Port {
         self.answer_in(ino, "setlk", reply, move |fs| async move {
             fs.set_lock(asker, fh, (owner, pid), kind?, range, waits).await
         });
-    }
-
-    /// Makes a file and opens it, and lets its home do that later if it may.
-    pub(crate) fn create_file(
-        &self,
-        (asker, umask): (Asker, u32),
-        (parent, name): (InodeNo, Result<FileName, Errno>),
-        mode: u16,
-        (access, flags): (Access, OpenFlags),
-        reply: impl Reply<((Attr, Believed), Opened)>,
-    ) {
-        let later =
-            |name| self.fs.create_later((asker, umask), (parent, name), mode, (access, flags));
-        if let Some((attr, opened, work)) = name.as_ref().ok().and_then(later) {
-            Self::answer_known("create", reply, Ok(((attr, Believed::NOTHING), opened)));
-            return self.begin(work);
-        }
-        self.answer_in(parent, "create", reply, move |fs| async move {
-            let (request, name) = (Request::of(asker).with_umask(umask), name?);
-            fs.when_settled(|| fs.create(&request, parent, name.clone(), mode, access, flags)).await
-        });
-    }
-
-    /// Sets attributes, and lets their home do it later if that may be.
-    pub(crate) fn set_attributes(
-        &self,
-        (asker, ino): (Asker, InodeNo),
-        handle: Option<Fh>,
-        set: SetAttr,
-        reply: impl Reply<Attr>,
-    ) {
-        let cut = || self.fs.cut_later(handle?, &set);
-        if let Some(attr) = self.fs.set_later(asker, ino, &set).or_else(cut) {
-            return Self::answer_known("setattr", reply, Ok(attr));
-        }
-        if let Some((attr, work)) = self.fs.set_directory_later(asker, ino, &set) {
-            Self::answer_known("setattr", reply, Ok(attr));
-            return work.into_iter().for_each(|work| self.begin(work));
-        }
-        self.answer_itself(
-            self.fs.may_change_directly(ino),
-            "setattr",
-            reply,
-            move |fs| async move {
-                let request = Request::of(asker);
-                let change = fs.when_settled(|| fs.setattr(&request, ino, handle, set.clone()));
-                fs.unless_missed(asker, ino, change.await)
-            },
-        );
-    }
-
-    /// Sets an extended attribute, and lets its home do it later if it is a mode that may wait.
-    pub(crate) fn set_extended(
-        &self,
-        (asker, ino): (Asker, InodeNo),
-        (name, value): (Result<XattrName, Errno>, &[u8]),
-        mode: Result<SetXattrMode, Errno>,
-        reply: impl Reply<()>,
-    ) {
-        if let Some(set) = name.as_ref().ok().and_then(|name| self.fs.as_chmod(ino, name, value))
-            && let Some((_, work)) = self.fs.set_directory_later(asker, ino, &set)
-        {
-            self.fs.has_set_minimal_list(asker, ino);
-            Self::answer_known("setxattr", reply, Ok(()));
-            return work.into_iter().for_each(|work| self.begin(work));
-        }
-        let value = Bytes::copy_from_slice(value);
-        self.answer_in(ino, "setxattr", reply, move |fs| async move {
-            fs.setxattr(&Request::of(asker), ino, name?, value, mode?).await
-        });
-    }
-
-    /// Removes a file, and lets its home do it later if that may be.
-    pub(crate) fn remove_file(
-        &self,
-        (asker, parent): (Asker, InodeNo),
-        name: Result<FileName, Errno>,
-        reply: impl Reply<()>,
-    ) {
-        let removed = name.as_ref().ok();
-        if let Some(work) = removed.and_then(|name| self.fs.unlink_later(asker, parent, name)) {
-            self.fs.has_removed_in(parent);
-            Self::answer_known("unlink", reply, Ok(()));
-            return self.begin(work);
-        }
-        self.answer_itself(
-            self.fs.may_change_directly(parent),
-            "unlink",
-            reply,
-            move |fs| async move { fs.unlink(&Request::of(asker), parent, name?).await },
-        );
-    }
-
-    /// The same of a directory.
-    pub(crate) fn remove_directory(
-        &self,
-        (asker, parent): (Asker, InodeNo),
-        name: Result<FileName, Errno>,
-        reply: impl Reply<()>,
-    ) {
-        let removed = name.as_ref().ok();
-        if let Some(work) = removed.and_then(|name| self.fs.rmdir_later(asker, parent, name)) {
-            self.fs.has_removed_in(parent);
-            Self::answer_known("rmdir", reply, Ok(()));
-            return self.begin(work);
-        }
-        self.answer_itself(
-            self.fs.may_change_directly(parent),
-            "rmdir",
-            reply,
-            move |fs| async move { fs.rmdir(&Request::of(asker), parent, name?).await },
-        );
     }
 
     /// Opens a file, at once if its home need not know.
