@@ -312,6 +312,8 @@ def replaced(directory, _inputs):
     yield "sed -i, one of 300 files", at("cd d && sed -i 1ix *") / 300
     yield "git add, one of them", at("cd d && git init -q && git add .") / 300
     yield "cp -r of all that", at("cp -r d e")
+    yield "cp of one of the files over its copy", at("cp d/* e") / 300
+    yield "install, one of them", at("install -m 644 d/* e") / 300
     at("rm -rf d e")
 
 

@@ -38,8 +38,10 @@ impl MountedFs {
         let (node, home, file) = match subject {
             Subject::File { node, file, home } => {
                 let has_waited = self.settle_later(request.asker, (node, home)).await?;
-                // What was made or written tells them, too, and so does the directory.
+                // What was made or written tells them, too, be that by a close just before; and so does the directory.
+                let was_kept = self.cache.behind.has((node, home));
                 let is_told = self.write_kept_to_look(request.asker, (node, home)).await?
+                    || was_kept
                     || is_new
                     || has_waited
                     || self.lists_around(request, (node, home)).await;
