@@ -18,7 +18,7 @@ use super::open_file::{OpenFile, Opening, kernel_flags};
 use super::sys;
 use super::tree::{BY_HANDLE, CONFINED, Found, Node, Tree};
 use super::xattr::lacks_acl;
-use crate::types::op::{Entry, Open, Operation, Outcome};
+use crate::types::op::{Entry, Open, Operation, Outcome, SetLock};
 use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags, OpenId};
 
 // === impl Export ===
@@ -66,6 +66,13 @@ impl Export {
             .filter(|found| found.kind() == Ok(FileKind::Regular))
             .and_then(|found| opening.open_to_read(found).ok())
             .is_some_and(|file| opens.keep(open.open, file).is_ok())
+    }
+
+    /// Takes, changes or releases a lock that nobody is in the way of. `false` where somebody is, and where that might have to wait:
+    /// [`Self::execute`] says more.
+    pub fn lock_at_once(&self, caller: &Caller, lock: &SetLock, opens: &dyn Opens) -> bool {
+        let file = opens.find(lock.open).filter(|open| self.tree.is_near(open.file()));
+        file.is_some_and(|file| file.set_lock(lock, caller.pid).is_ok())
     }
 
     /// Closes what was open for reading alone. `false`, and it stays open, where that might have to wait: with the last

@@ -1,4 +1,4 @@
-//! Locks of a node's own mount (dfsa=1) while its mfsd is away, and with it the locks of all other mounts.
+//! Locks that a node's own mount (dfsa=1) takes by itself; also while its mfsd is away, and with it the locks of all other mounts.
 
 use std::time::Duration;
 
@@ -99,4 +99,24 @@ fn who_waits_comes_after_the_holder_also_through_a_second_mount() {
     });
     assert!(waiters.iter_mut().all(|waiter| waiter.wait().expect("it is a child").success()));
     assert_eq!(home.run("umount /tmp/second; cat /data/f"), "holder\nwaiter\nwaiter");
+}
+
+/// Nobody else knows of the file when it is locked, so the thread that reads the request takes the lock.
+#[test]
+fn a_lock_that_is_taken_at_once_excludes_all_and_goes_with_any_close() {
+    let cluster = with_consent();
+    let [n1, home] = [1, 2].map(|number| cluster.node(number));
+    let try_it = "import fcntl, sys; fcntl.lockf(open(sys.argv[1]), fcntl.LOCK_SH | fcntl.LOCK_NB)";
+    for (name, close, is_held) in [("held", "", true), ("closed", "os.close(os.dup(f))", false)] {
+        let holder = format!(
+            "{BASE}f = os.open('{name}', os.O_RDWR | os.O_CREAT); fcntl.lockf(f, fcntl.LOCK_EX)\n{close}\npause()"
+        );
+        home.run_paused(&holder, &[], || {
+            for (node, top) in [(home, "/mfs/n2/data"), (home, "/data"), (n1, "/mfs/n2/data")] {
+                let tried = node.try_run(&format!("python3 -c \"{try_it}\" {top}/{name}"));
+                let told = (tried.status.success(), tried.stderr.contains("BlockingIOError"));
+                assert_eq!(told, (!is_held, is_held), "{top}/{name}: {tried:?}");
+            }
+        });
+    }
 }

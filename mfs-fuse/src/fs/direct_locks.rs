@@ -7,15 +7,66 @@
 use std::time::Duration;
 
 use mfs::export::Opens;
-use mfs::types::op::{GetLock, LockKind, Operation, Outcome};
-use mfs::types::{Errno, OpenId};
+use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
+use mfs::types::op::{GetLock, LockFamily, LockKind, LockRange, Operation, Outcome, SetLock};
+use mfs::types::{Errno, Held, LockOwner, OpenId};
 
-use super::backing::Origin;
+use super::MountedFs;
+use super::backing::{Backing, Origin};
+use super::handle_map::Fh;
+use super::home_open::HomeOpen;
 use super::local::Local;
+use super::process::Asker;
 use super::remote::Remote;
 
 /// Between two looks whether mfsd is back.
 const PAUSE: Duration = Duration::from_millis(20);
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// [`Self::set_lock`] of a range of an own file that nobody has claimed, if it is granted; does not wait. `false`: it takes the
+    /// usual way, which may take it once more.
+    pub fn lock_own_at_once(
+        &self,
+        asker: Asker,
+        fh: Fh,
+        (owner, pid): (LockOwner, u32),
+        (kind, range): (LockKind, LockRange),
+    ) -> bool {
+        let Some(handle) = self.handles.find(fh) else { return false };
+        let Some(open) = handle.as_open().filter(|open| open.check().is_ok()) else { return false };
+        let Backing::Local(local) = &open.backing else { return false };
+        let Some(number) = open.home_open().and_then(HomeOpen::unshared) else { return false };
+        if !local.is_unclaimed(open.home) || self.unlockings.is_taken((open.node, open.home)) {
+            return false;
+        }
+        let (family, by) = open.locks_by(asker, owner);
+        let owner = open.owner(fh, owner, by);
+        let is_at_server =
+            local.opens.find(number).is_none_or(|it| local.locks.has_owner(it.file(), owner));
+        if family != LockFamily::Range || is_at_server || asker.is_apart() {
+            return false;
+        }
+        let taking = asker.taking(pid, by);
+        let set = SetLock { open: number, owner, family, kind, range, wait: false, taking };
+        self.handles.locks(open.ino, owner);
+        let is_done = local.export().lock_at_once(open.caller(), &set, &*local.opens);
+        self.handles.has_locked(
+            open.ino,
+            owner,
+            is_done.then_some(Held { owner, family, kind, range, taking }),
+        );
+        if !is_done {
+            return false;
+        }
+        MOUNT_DIRECT_OPERATIONS.count(&set.into());
+        if kind != LockKind::Exclusive {
+            self.lock_waiters.wake(open.ino);
+        }
+        local.is_unclaimed(open.home)
+    }
+}
 
 // === impl Local ===
 

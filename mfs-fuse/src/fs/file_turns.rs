@@ -28,6 +28,11 @@ pub(super) struct Turn<'t> {
 // === impl FileTurns ===
 
 impl FileTurns {
+    /// Whether somebody has that of the file.
+    pub(super) fn is_taken(&self, key: Key) -> bool {
+        self.files.lock().contains_key(&key)
+    }
+
     /// Waits until nobody else has that of the file.
     pub(super) async fn turn(&self, key: Key) -> Turn<'_> {
         let turn = Arc::clone(self.files.lock().entry(key).or_default());

@@ -127,6 +127,11 @@ impl HomeOpen {
         self.0.left(Some(self.number())).await
     }
 
+    /// [`Self::alone`] where nothing is to be opened for it.
+    pub(super) fn unshared(&self) -> Option<OpenId> {
+        (!self.is_plain() || self.is_alone()).then(|| self.number())
+    }
+
     /// The number of an open that is nobody else's, to lock the file.
     pub(super) async fn alone(&self, open: &OpenFile, asker: Asker) -> Result<OpenId, Errno> {
         let admission = match &self.0.common().admission {

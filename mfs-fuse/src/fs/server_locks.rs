@@ -138,11 +138,15 @@ impl ServerLocks {
         self.reclaims.as_ref().is_some_and(Reclaims::are_pending)
     }
 
+    /// Whether an owner may hold range locks there.
+    pub(super) fn has_owner(&self, file: &FileId, owner: LockOwner) -> bool {
+        self.inner.lock().owners.contains_key(&(file.clone(), owner))
+    }
+
     fn has(&self, file: &FileId, open: OpenId, whose: &Whose) -> bool {
-        let inner = self.inner.lock();
         match whose {
-            Whose::Owner(owner) => inner.owners.contains_key(&(file.clone(), *owner)),
-            Whose::Open => inner.flocked.contains(&open),
+            Whose::Owner(owner) => self.has_owner(file, *owner),
+            Whose::Open => self.inner.lock().flocked.contains(&open),
         }
     }
 

@@ -379,7 +379,7 @@ impl Port {
         });
     }
 
-    /// Takes, changes or releases a lock, at once if nobody else can want one on the file.
+    /// Takes, changes or releases a lock, at once if the file is this node's, or nobody else can want one on it.
     pub(crate) fn lock_open(
         &self,
         (asker, fh, ino): (Asker, Fh, InodeNo),
@@ -387,7 +387,11 @@ impl Port {
         waits: bool,
         reply: impl Reply<()>,
     ) {
-        if kind.is_ok_and(|kind| self.fs.lock_at_once(asker, fh, owner, kind, range)) {
+        let at_once = |kind| {
+            self.fs.lock_own_at_once(asker, fh, (owner, pid), (kind, range))
+                || self.fs.lock_at_once(asker, fh, owner, kind, range)
+        };
+        if kind.is_ok_and(at_once) {
             return Self::answer_known("setlk", reply, Ok(()));
         }
         self.answer_in(ino, "setlk", reply, move |fs| async move {
