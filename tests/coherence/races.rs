@@ -18,6 +18,7 @@ cases! {
         a_file_is_renamed_by_one,
         of_two_who_make_the_same_renamings_one_makes_each,
         an_open_file_follows_its_own_renamings,
+        who_stands_in_a_directory_that_another_has_renamed_stays_there,
         a_rename_without_replacing_has_one_winner,
         renames_over_one_name_leave_one_whole_file,
         a_directory_is_removed_or_filled_never_both,
@@ -131,12 +132,24 @@ fn of_two_who_make_the_same_renamings_one_makes_each(two: &Two<'_>) {
 /// What keeps two from making the same renaming must not take the name from the kernel's file.
 fn an_open_file_follows_its_own_renamings(two: &Two<'_>) {
     let program = "import os; f = os.open('a', os.O_RDONLY)
-for old, new in ['ab', 'bc', 'ca', 'ad']: os.rename(old, new)
+for old, new in ['ab', 'bc', 'ca']: os.rename(old, new)
+assert os.readlink(f'/proc/self/fd/{f}').endswith('/a')
+os.link('a', 'e'); f = os.open('e', os.O_RDONLY); os.unlink('a'); os.rename('e', 'd')
 print(os.path.basename(os.readlink(f'/proc/self/fd/{f}')))";
     for actor in [&two.a, &two.b] {
         two.given("a", b"");
         assert_eq!(actor.shell(&format!("python3 -c \"{program}\"; rm d")).trim(), "d");
     }
+}
+
+/// A listing has moved it in the kernel, and a rename(2) comes by it next.
+fn who_stands_in_a_directory_that_another_has_renamed_stays_there(two: &Two<'_>) {
+    two.a.shell("mkdir -p d/old && : >d/old/f");
+    two.b.chdir("d/old").unwrap();
+    two.a.rename("d/old", "d/new").unwrap();
+    two.b.sees(Ok(vec!["new".to_owned()]), |b| b.list("d"));
+    two.b.rename("d/new/f", "d/new/g").unwrap();
+    two.b.working_directory().unwrap();
 }
 
 fn a_rename_without_replacing_has_one_winner(two: &Two<'_>) {

@@ -37,9 +37,9 @@ impl<T, const MOST: usize> ByThread<T, MOST> {
         known.iter_mut().rfind(|(other, _)| *other == thread).map(|(_, noted)| work(noted))
     }
 
-    /// The same of all threads.
-    pub(super) fn with_all(&self, work: impl FnMut(&mut T)) {
-        self.known.lock().iter_mut().map(|(_, noted)| noted).for_each(work);
+    /// The same of all threads; those of which it says `false` are forgotten.
+    pub(super) fn retain(&self, mut work: impl FnMut(&mut T) -> bool) {
+        self.known.lock().retain_mut(|(_, noted)| work(noted));
     }
 
     /// Lets `work`, which takes no lock, change whether and what is known of a thread. For a new one the thread may be forgotten that

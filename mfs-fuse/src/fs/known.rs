@@ -117,6 +117,9 @@ impl MountedFs {
     ) -> (Attr, Believed) {
         let home = entry.attr.ino;
         let attr = self.admit_at(asker, (parent, name), node, entry);
+        if attr.kind != FileKind::Directory && self.inodes.is_beside(attr.ino) {
+            return (attr, Believed::NOTHING); // it serves one rename(2) alone (`last_found`)
+        }
         self.trust((parent, name), (node, cache), home, attr)
     }
 
@@ -131,9 +134,7 @@ impl MountedFs {
         let is_followed = attr.kind == FileKind::Directory
             && self.inodes.is_at(attr.ino, parent, name)
             && !self.is_looking();
-        let is_shown = attr.ino == self.inodes.shown(attr.ino);
-        let is_file = matches!(attr.kind, FileKind::Regular | FileKind::Symlink);
-        let is_found = is_followed || is_file && (is_shown || !self.inodes.is_beside(attr.ino));
+        let is_found = is_followed || matches!(attr.kind, FileKind::Regular | FileKind::Symlink);
         let at = is_found.then(|| self.named_at(parent, name)).flatten();
         let followed_in = at.as_ref().filter(|_| is_followed).map(|at| at.home);
         let found = at.map_or(Duration::ZERO, |at| cache.let_find(since_boot(), home, at));
@@ -142,7 +143,7 @@ impl MountedFs {
             Some(_) | None => found,
         };
         // The answer to a lookup has room for one number: where programs see another one, the kernel asks for it.
-        let may_lend = is_shown && !self.is_read_past(&attr);
+        let may_lend = attr.ino == self.inodes.shown(attr.ino) && !self.is_read_past(&attr);
         match may_lend.then(|| cache.lend(since_boot(), home, attr.ino)).flatten() {
             Some((latest, time)) => {
                 if latest.size < attr.size {

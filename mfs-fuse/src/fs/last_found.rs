@@ -40,12 +40,13 @@ impl LastFound {
         to: (InodeNo, &FileName),
         exchange: bool,
     ) {
-        self.0.with_all(|(_, directory, called)| {
+        self.0.retain(|(_, directory, called)| {
             let was = (*directory, &*called);
             let now = if was == from { Some(to) } else { (exchange && was == to).then_some(from) };
             if let Some((parent, name)) = now {
                 (*directory, *called) = (parent, name.clone());
             }
+            true
         });
     }
 }
@@ -53,6 +54,11 @@ impl LastFound {
 // === impl MountedFs ===
 
 impl MountedFs {
+    /// This mount is asked to remove a name. Its file may have another, which the kernel has as well.
+    pub(crate) fn unlinks(&self, at: (InodeNo, &FileName)) {
+        self.last_found.0.retain(|(_, directory, called)| (*directory, &*called) != at);
+    }
+
     /// Takes note of the lookup of a file with one name. Whether it is within a rename(2) that may have found it by another already, be it
     /// without asking. `is_known`: whether the kernel has the file at all.
     pub(super) fn is_found_twice(

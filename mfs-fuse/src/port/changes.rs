@@ -92,6 +92,7 @@ impl Port {
         reply: impl Reply<()>,
     ) {
         let removed = name.as_ref().ok();
+        removed.into_iter().for_each(|name| self.fs.unlinks((parent, name)));
         if let Some(work) = removed.and_then(|name| self.fs.unlink_later(asker, parent, name)) {
             self.fs.has_removed_in(parent);
             Self::answer_known("unlink", reply, Ok(()));

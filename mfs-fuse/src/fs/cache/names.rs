@@ -309,15 +309,17 @@ impl NodeCache {
         self.inner.lock().names.of(clock::now(), file).filter(is_twin).cloned().collect()
     }
 
-    /// Whether the kernel may find a file by a name, and not by this one.
+    /// Whether the kernel may find a file by another name, and was not given this one since it was told to forget it.
     pub(in crate::fs) fn is_believed_otherwise(
         &self,
         file: InodeNo,
         (parent, name): (InodeNo, &FileName),
     ) -> bool {
-        let inner = self.inner.lock();
-        let mut names = inner.names.of(clock::now(), file).peekable();
-        names.peek().is_some() && names.all(|at| (at.parent, &at.name) != (parent, name))
+        let (inner, now) = (self.inner.lock(), clock::now());
+        let names = inner.names.files.get(&file).into_iter().flatten().filter(|it| it.until > now);
+        let is_this = |it: &Believed| (it.at.parent, &it.at.name) == (parent, name);
+        names.clone().any(|it| !is_this(it))
+            && !names.clone().any(|it| is_this(it) && it.expired.is_none())
     }
 
     /// The file that the kernel may find by a name, also if that name is not remembered any more.

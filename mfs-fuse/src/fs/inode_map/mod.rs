@@ -220,11 +220,11 @@ impl InodeMap {
         self.inner.lock().place(number, (parent, name.clone()));
     }
 
-    /// Notes where the kernel has a directory, unless it has it elsewhere.
+    /// Notes where the kernel has a directory, unless it has it in another one: within one it always moves it.
     pub fn place_first(&self, number: InodeNo, parent: InodeNo, name: &FileName) {
         let mut inner = self.inner.lock();
         let place = (parent, name.clone());
-        let is_free = |known: &Known| known.place.as_deref().is_none_or(|own| *own == place);
+        let is_free = |known: &Known| known.place.as_deref().is_none_or(|own| own.0 == parent);
         if inner.by_number.get(&number).is_some_and(is_free) {
             inner.place(number, place);
         }
