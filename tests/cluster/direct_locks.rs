@@ -82,6 +82,10 @@ fn who_waits_comes_after_the_holder_also_through_a_second_mount() {
     let cluster = with_consent();
     let home = cluster.node(2);
     home.run("mkdir /tmp/second && mount -t mfs -o dfsa=1 mfs /tmp/second");
+    eventually("both use files directly", LONG, || {
+        let counts = "stat /mfs/n2/data/none /tmp/second/n2/data/none; mfs stats | grep -c 'direct_operations_total Lookup'";
+        home.try_run(counts).stdout == "2\n"
+    });
     let mut waiters = Vec::new();
     while_held(&cluster, || {
         for (number, top) in ["/mfs", "/tmp/second"].into_iter().enumerate() {
@@ -101,9 +105,8 @@ fn who_waits_comes_after_the_holder_also_through_a_second_mount() {
     assert_eq!(home.run("umount /tmp/second; cat /data/f"), "holder\nwaiter\nwaiter");
 }
 
-/// Nobody else knows of the file when it is locked, so the thread that reads the request takes the lock.
 #[test]
-fn a_lock_that_is_taken_at_once_excludes_all_and_goes_with_any_close() {
+fn a_lock_on_what_nobody_else_knows_of_excludes_all_and_goes_with_any_close() {
     let cluster = with_consent();
     let [n1, home] = [1, 2].map(|number| cluster.node(number));
     let try_it = "import fcntl, sys; fcntl.lockf(open(sys.argv[1]), fcntl.LOCK_SH | fcntl.LOCK_NB)";

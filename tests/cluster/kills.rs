@@ -107,7 +107,7 @@ fn no_transaction_is_lost(setup: Setup) {
         println!("{kills} kills; {mode} on {node}: {turns} turns");
         written += if mode == "rw" { turns } else { 0 };
     }
-    let asked = "sqlite3 /data/f 'PRAGMA integrity_check; SELECT max(i) FROM t'; ls -A /data";
+    let asked = "cd /mfs/n2/data; sqlite3 f 'PRAGMA integrity_check; SELECT max(i) FROM t'; ls -A";
     assert_eq!(cluster.node(2).run(asked), format!("ok\n{written}\nf"));
 }
 

@@ -347,10 +347,11 @@ pause(); print({os.stat(str(n)).st_mode & 0o777 for n in range(200)})";
 /// The home answers all else, as when one of its disks stands still.
 #[test]
 fn who_waits_for_a_creation_that_is_held_up_has_his_time_limit_and_it_is_made_all_the_same() {
-    let cluster = with_data(Setup::nodes(2).keeping());
+    let cluster = patient();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     hold(&cluster, "apply:Create@1=hold");
-    n1.remount("timeo=3", &["idle=skip"]);
+    n1.run("mkdir /mfs/n2/data/after-the-grace-period");
+    n1.remount("timeo=3", &[]);
     let program = "import signal; signal.alarm(40)
 f = os.open('f', os.O_WRONLY | os.O_CREAT); os.write(f, b'text')
 said = told(os.fstat, f), told(os.stat, 'f'); pause(); print(*said)";

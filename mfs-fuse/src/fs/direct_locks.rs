@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 impl MountedFs {
     /// [`Self::set_lock`] of a range of an own file that nobody has claimed, if it is granted; does not wait. `false`: it takes the
-    /// usual way, which may take it once more.
+    /// usual way.
     pub fn lock_own_at_once(
         &self,
         asker: Asker,
@@ -64,7 +64,7 @@ impl MountedFs {
         if kind != LockKind::Exclusive {
             self.lock_waiters.wake(open.ino);
         }
-        local.is_unclaimed(open.home)
+        true
     }
 }
 
