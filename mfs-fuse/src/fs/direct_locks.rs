@@ -1,4 +1,4 @@
-//! Locks on this node's own files that this process takes, or asks about, by itself: as fast as on a local file.
+//! Locks on this node's own files that this process takes, or asks about, by itself, without a message to mfsd.
 //!
 //! The file tells the truth about the locks of other mounts but in two cases, which concern only what mfsd has claimed
 //! (`mfs::consent`). While it is away they are missing, and then it is waited for. And shared ones may be held over (`held_over`),
