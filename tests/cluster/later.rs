@@ -82,7 +82,7 @@ fn who_looks_at_what_he_has_just_closed_is_told_by_the_answer_to_its_bytes() {
     let cluster = filled();
     let n1 = cluster.node(1);
     let before = n1.sent("GetAttr");
-    n1.run("mkdir /tmp/new && cd /tmp/new && for n in $(seq 40); do seq $n >$n; done && cp * /mfs/n2/data/d");
+    n1.run("cd $(mktemp -d) && for n in $(seq 40); do seq $n >$n; done && cp * /mfs/n2/data/d");
     let asked = n1.sent("GetAttr") - before;
     assert!(asked < 10, "{asked} for 40 files");
     cluster.node(2).run("seq 40 | cmp - /mfs/n2/data/d/40");
