@@ -176,7 +176,7 @@ impl Local {
     ) -> Result<Outcome, Errno> {
         match &self.changes {
             Changes::Server(server) => {
-                let operation = match self.lock_there(server, origin, operation).await {
+                let operation = match self.execute_lock(server, origin, operation).await {
                     Ok(outcome) => return outcome,
                     Err(operation) => operation,
                 };

@@ -41,8 +41,8 @@ enum Whose {
 // === impl Local ===
 
 impl Local {
-    /// Executes what is about a lock: at mfsd if it is held there, or is to be. Gives all else back.
-    pub(super) async fn lock_there(
+    /// Executes what is about a lock: at mfsd if it is held there, or is to be, and else here. Gives all else back.
+    pub(super) async fn execute_lock(
         &self,
         server: &Remote,
         origin: &Origin<'_>,
