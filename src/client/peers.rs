@@ -260,6 +260,7 @@ impl Peers {
             Ok(Outcome::Opened(opened)) if opened.filled => {
                 metrics::CLIENT_WRITTEN_BYTES.add(opened.entry.attr.size);
             }
+            Ok(Outcome::Opened(opened)) => metrics::CLIENT_READ_BYTES.add(opened.data.len() as u64),
             Ok(Outcome::Written(written)) if writes => {
                 metrics::CLIENT_WRITTEN_BYTES.add(u64::from(written.size));
             }
