@@ -42,6 +42,7 @@ bitflags! {
         /// by which the client may open it by itself.
         const BRIEF = 1 << 10;
         /// It is likely to be read to its end: a file of up to [`MAX_WHOLE`](crate::wire::MAX_WHOLE) bytes counts as a small one.
+        /// Of an open for reading and writing: its [beginning](super::op::MAX_BEGINNING) is likely to be read.
         const WHOLE = 1 << 11;
         /// No program has asked for it yet: what goes with the answer, or is read under its lease, leaves its time of access as it is.
         const AHEAD = 1 << 12;

@@ -33,6 +33,9 @@ pub const MAX_PIECES: usize = 1_024;
 /// for.
 pub const MAX_OPENED: u32 = 64 << 10;
 
+/// Most bytes of a longer one, too, that is opened for reading and writing: as many as its first reading would fetch.
+pub const MAX_BEGINNING: u32 = 32 << 10;
+
 /// An operation whose success is an `Output`.
 pub trait Call: Into<Operation> {
     /// What success brings.

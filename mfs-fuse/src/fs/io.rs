@@ -89,10 +89,8 @@ impl MountedFs {
         let kind = if !opened.closed {
             opened.entry.attr.kind
         } else if let Some(here) = self.open_closed(request.asker, ino, flags).await {
-            if asked.contains(OpenFlags::WHOLE)
-                && let Some(Handle::Open(open)) = self.handles.find(here.fh).as_deref()
-            {
-                self.carried(open, request.asker, opened.data.len());
+            if asked.contains(OpenFlags::WHOLE) {
+                self.came_with(here.fh, request.asker, &opened.data);
             }
             return Ok(here);
         } else {
@@ -106,6 +104,14 @@ impl MountedFs {
             self.cache.pages.ask_again_now(&[ino]);
         }
         Ok(opened)
+    }
+
+    /// Counts what has come with an opening as read through it.
+    pub(super) fn came_with(&self, fh: Fh, asker: Asker, data: &Bytes) {
+        let handle = if data.is_empty() { None } else { self.handles.find(fh) };
+        if let Some(Handle::Open(open)) = handle.as_deref() {
+            self.carried(open, asker, data.len());
+        }
     }
 
     pub(super) fn opened(

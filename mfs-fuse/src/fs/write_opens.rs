@@ -94,7 +94,8 @@ impl MountedFs {
             let changed = if unseen { Leases::ATTRIBUTES } else { Leases::empty() };
             Changing::begin(cache.clone(), &[(place.home, Leases::HANDLE | changed)])
         };
-        let flags = call.flags | self.forgo_to_write(request.asker, &place).await;
+        let hint = self.ask_for_beginning(request.asker, &place, &call);
+        let flags = call.flags | hint | self.forgo_to_write(request.asker, &place).await;
         let (stamp, open) = (cache.stamp(), op::Open { flags, ..call });
         let sent = since_boot();
         let answer = place.backing.call_leased(&request.origin(), open).await;
@@ -110,9 +111,15 @@ impl MountedFs {
             cache.note_attr(since_boot(), stamp, &answer);
         }
         let opened = opened?;
+        self.take_beginning(key, stamp, &opened.data);
         let (found, home) =
             ((ino, opened.entry.attr.kind), HomeOpen::answered(number, asked, &opened));
-        Ok(self.opened(request.caller.clone(), found, place, home, asked))
+        if !empties {
+            home.used().opened_by(request.asker.tid);
+        }
+        let made = self.opened(request.caller.clone(), found, place, home, asked);
+        self.came_with(made.fh, request.asker, &opened.data);
+        Ok(made)
     }
 
     /// Opens it by what its home has open. `None` if nothing serves.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use mfs::clock::unix_seconds;
 use mfs::lease::{ChangeId, Touch};
-use mfs::types::op::{Entry, Listing, Open, Operation, Outcome};
+use mfs::types::op::{Entry, Listing, MAX_BEGINNING, Open, Operation, Outcome};
 use mfs::types::{Access, Attr, Caller, DataVersion, FileId, FileKind, InodeNo, Leases, OpenFlags};
 use mfs::wire::{MAX_OPENED, MAX_WHOLE, features};
 
@@ -276,6 +277,23 @@ impl<T: Tree> Dispatch<T> {
             opened.data = if attr.size == data.len() as u64 { data } else { Bytes::new() };
             opened.entry.attr = attr;
         }
+    }
+
+    /// Adds the beginning of a file to the answer to its opening for reading and writing. To be called while it is guarded.
+    pub(super) fn add_beginning(session: &Session<T>, operation: &Operation, answer: &mut Answer) {
+        let (Operation::Open(asked), Ok(Outcome::Opened(opened))) = (operation, answer) else {
+            return;
+        };
+        let Some(open) = session.opens.lock().find(asked.open) else { return };
+        let told = &mut opened.entry.attr;
+        let length = u32::try_from(told.size).map_or(MAX_BEGINNING, |size| size.min(MAX_BEGINNING));
+        let Some(data) = T::contents_of(&open, length) else { return };
+        if told.is_access_due(unix_seconds())
+            && let Ok(attr) = T::attr_of_open(&open)
+        {
+            told.atime = attr.atime;
+        }
+        opened.data = data;
     }
 
     /// Ends a reading with its answer: the leases that go with it.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mfs::telemetry::metrics as m;
-use mfs::types::op::{Operation, ReadDir};
+use mfs::types::op::{MAX_BEGINNING, Operation, ReadDir};
 use mfs::types::{OpenFlags, RequestId, Verifier};
 use mfs::wire::framing::Inbound;
 use mfs::wire::{
@@ -297,7 +297,9 @@ fn cost(request: &Request) -> usize {
         Operation::Write(write) => {
             write.data.len() + write.more.iter().map(|piece| piece.data.len()).sum::<usize>()
         }
-        Operation::Open(open) if open.flags.contains(OpenFlags::WHOLE) => MAX_WHOLE as usize,
+        Operation::Open(open) if open.flags.contains(OpenFlags::WHOLE) => {
+            (if open.access.writes() { MAX_BEGINNING } else { MAX_WHOLE }) as usize
+        }
         Operation::ReadDir(list) => list.limit.min(ReadDir::MAX_ENTRIES) as usize * LISTED_ENTRY,
         Operation::SetXattr(_) | Operation::GetXattr(_) | Operation::ListXattr(_) => XATTR,
         _ => 0,

@@ -197,6 +197,11 @@ impl NodeCache {
         });
     }
 
+    /// Whether the attributes of a file are still those that a request of `stamp` was told.
+    pub fn has_kept_attr(&self, now: Duration, stamp: Stamp, ino: InodeNo) -> bool {
+        self.inner.lock().holder.has_kept(now, stamp, ino, Leases::ATTRIBUTES)
+    }
+
     /// Whether what has come of a directory so far is remembered still, and nobody has changed it.
     pub fn has_still(&self, directory: InodeNo, so_far: &Collecting) -> bool {
         self.inner.lock().memory.version(directory) == Some(so_far.version)

@@ -44,6 +44,8 @@ pub struct Used {
     read_since: Mutex<Option<(Duration, u32)>>,
     /// How many readings have missed the lease since one has brought it, whatever was closed.
     unleased_reads: AtomicU32,
+    /// The thread that has opened a file which was there, until its beginning is read; else 0.
+    opener: AtomicU32,
 }
 
 /// The threads that have written on after their last look at a file, as numpy.save does with each.
@@ -115,6 +117,16 @@ impl Used {
     /// It has got that.
     pub(super) fn has_lease(&self) {
         self.unleased_reads.store(0, Relaxed);
+    }
+
+    /// This thread has opened it.
+    pub(in crate::fs) fn opened_by(&self, thread: u32) {
+        self.opener.store(thread, Relaxed);
+    }
+
+    /// Says once which that was.
+    pub(super) fn take_opener(&self) -> Option<u32> {
+        Some(self.opener.swap(0, Relaxed)).filter(|thread| *thread != 0)
     }
 
     fn was_looked_at(&self) -> bool {

@@ -4,7 +4,7 @@
 //! the home later, with all that was written after it (`parts`): before a descriptor is closed or synced, before
 //! this mount looks at the file, before the lease is returned, when there is much, or after a moment.
 //!
-//! What is set of such a file goes with that (`set`, `cutting`, `lingering`). Who reads it again or seeks its end is answered from here (`reading`, `seeking`), and who
+//! What is set of such a file goes with that (`set`, `cutting`, `lingering`). Who reads it again or seeks its end is answered from here (`reading`, `beginnings`, `seeking`), and who
 //! locks it excludes nobody (`locks`).
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`conflicts`).
@@ -12,6 +12,7 @@
 //! Lock order: `WriteBehind::files` before the locks of `NodeCache`, `Pages` and `HandleMap`. A file's turn is held while messages are
 //! under way.
 
+mod beginnings;
 mod closing;
 mod cutting;
 mod given_up;
@@ -44,6 +45,7 @@ use mfs::types::op;
 use mfs::types::{Attr, DataVersion, Errno, InodeNo, Leases, NodeId, SetAttr};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
+use self::beginnings::Beginnings;
 pub use self::closing::Used;
 use self::closing::WritesOn;
 use self::given_up::GivenUp;
@@ -86,6 +88,7 @@ pub struct WriteBehind {
     /// Who keeps the lease when he looks at what he has written.
     pub(super) writes_on: WritesOn,
     after_closing: ByThread<AfterClosing>,
+    beginnings: Beginnings,
     /// Who writes them.
     fs: OnceLock<Weak<MountedFs>>,
 }

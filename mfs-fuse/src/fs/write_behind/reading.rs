@@ -34,6 +34,7 @@ impl MountedFs {
         offset: u64,
         size: u32,
     ) -> Option<Bytes> {
+        self.note_beginning(open, offset);
         let is_mfs_only = self.is_mfs_only(open);
         self.while_alone(open, |file| {
             let data = file.seen.as_ref()?.read(offset, size as usize)?;

@@ -441,6 +441,9 @@ impl<T: Tree> Job<T> {
         let (wish, guarding) = guarding.unzip();
         let told = telling.as_ref().filter(|_| answer.is_ok() && wish.is_none());
         let keeping = told.and_then(|t| dispatch.begin_keeping_back(t, session, &effects, &answer));
+        if keeping.is_some() && self.hints.contains(OpenFlags::WHOLE) {
+            Dispatch::add_beginning(session, &self.operation, &mut answer);
+        }
         let guarded = wish.or(keeping);
         let own = self.change.as_ref().map(ChangeHold::id);
         let mut granted = telling.map_or(Granted::NOTHING, |telling| {
