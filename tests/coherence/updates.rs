@@ -20,7 +20,11 @@ cases! {
         who_cuts_and_writes_by_turns_is_not_asked_for_capabilities,
         who_reads_on_after_a_close_is_read_ahead_for,
         that_reading_changes_no_time_and_leaves_the_file_closed,
-        what_is_written_after_a_close_a_lock_and_a_synced_write_is_seen;
+        what_is_written_after_a_close_a_lock_and_a_synced_write_is_seen,
+        who_reads_the_beginnings_gets_them_with_the_openings,
+        such_a_beginning_is_not_used_after_a_change,
+        who_only_writes_gets_none,
+        a_listing_after_an_own_change_leaves_what_is_kept_back;
 }
 
 /// Opens a file of 1,000 pages, whose bytes are in `model`, too.
@@ -187,4 +191,69 @@ assert open('{}/f', 'rb').read(3) == b'abc'",
         two.through("/mfs").display()
     );
     sent_by(two, &program);
+}
+
+/// Makes 40 files; `each` opens one after the other.
+const MANY: &str = "
+sizes = [0, 1, 5000, 32768, 32769, 100_000, 70, 4096] * 5
+for number, size in enumerate(sizes):
+    with open(str(number), 'wb') as new: new.write(model[number:number + size])
+def each():
+    for number, size in enumerate(sizes):
+        os.statvfs('.'); g = os.open(str(number), os.O_RDWR)
+        yield g, str(number), model[number:number + size]
+        os.close(g)
+";
+
+fn who_reads_the_beginnings_gets_them_with_the_openings(two: &Two<'_>) {
+    let program = "
+for g, name, content in each():
+    assert os.pread(g, 32768, 0) == content[:32768], name
+    if name == '5': assert os.pread(g, 10, 32765) == content[32765:32775]
+    os.pwrite(g, b'new', 1)
+    assert os.pread(g, 9, 0) == (content[:1] or bytes(1)) + b'new' + content[4:9], name";
+    let sent = sent_by(two, &format!("{MANY}{program}"));
+    assert!(sent.get("Read").is_none_or(|count| *count < 15), "{sent:?}");
+}
+
+/// By another mount, by this one through another open, and by its name.
+fn such_a_beginning_is_not_used_after_a_change(two: &Two<'_>) {
+    let program = format!(
+        "
+for g, name, content in each():
+    path = name if int(name) % 3 else '{}/' + name
+    if int(name) % 5:
+        with open(path, 'r+b') as other: other.write(b'other')
+        assert os.pread(g, 9, 0) == b'other' + content[5:9], name
+    else:
+        os.truncate(path, 0); os.truncate(path, 4)
+        assert os.pread(g, 9, 0) == bytes(4), name",
+        two.through("/mfs").display()
+    );
+    sent_by(two, &format!("{MANY}{program}"));
+}
+
+/// It would give the file a new time of access.
+fn who_only_writes_gets_none(two: &Two<'_>) {
+    let program = "
+check(0, 9)
+for g, name, content in each(): os.pwrite(g, b'new', 0)";
+    let quiet = Quiet::mount(two);
+    let line = format!("python3 -I -c \"{BEGIN}{MANY}{program}\"");
+    let [read] = quiet.raised_by(&line, ["mfs_client_read_bytes_total"]);
+    assert!(read <= 4 * 32_768, "{read} bytes");
+}
+
+fn a_listing_after_an_own_change_leaves_what_is_kept_back(two: &Two<'_>) {
+    let program = "
+for turn in range(60):
+    write(len(model), b'more')
+    open(str(turn), 'x').close()
+    assert sorted(os.listdir('.')) == [str(turn), 'f']
+    os.unlink(str(turn))
+assert [entry.stat().st_size for entry in os.scandir('.')] == [len(model)]";
+    let quiet = Quiet::mount(two);
+    let line = format!("python3 -I -c \"{BEGIN}{program}\"");
+    let [recalls] = quiet.raised_by(&line, ["mfs_client_recalls_received_total"]);
+    assert!(recalls < 20, "{recalls} recalls");
 }

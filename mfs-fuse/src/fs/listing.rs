@@ -267,9 +267,10 @@ impl MountedFs {
             None => None,
         };
         let cache = self.cache.node(open.node);
+        let is_written = |file| self.cache.behind.has((open.node, file));
         if after == 0
             && matches!(open.backing, Backing::Remote(_))
-            && cache.describes_many(open.home)
+            && (cache.describes_many(open.home) || cache.describes_all(open.home, is_written))
         {
             listed.detail = Detail::Names;
         }
@@ -280,7 +281,7 @@ impl MountedFs {
         self.fetch_next(handle, asker, &stretch, listed);
         if listed.detail == Detail::Names
             && let Ok(listing) = &stretch.1.result
-            && !cache.describes_most(open.home, &listing.entries)
+            && !cache.describes_most((open.home, &listing.entries), is_written)
         {
             (listed.detail, listed.coming) = (Detail::Attributes, None);
             stretch = self.ask_for(open, asker, after, listed.detail).await?;

@@ -157,6 +157,13 @@ impl Directory {
         self.names.len() >= SAMPLE && sample.count() >= SAMPLE / 4
     }
 
+    /// Of one with fewer names than that, all of which are known to lead to files: those whose attributes are not.
+    pub(super) fn undescribed_of_few(&self, tenures: Tenures<'_>) -> Option<Vec<InodeNo>> {
+        let files: Vec<_> = self.files().filter(|_| self.names.len() < SAMPLE)?.collect();
+        let undescribed = files.iter().map(|(_, ino)| *ino).filter(|ino| tenures(*ino).is_none());
+        (files.len() == self.names.len()).then(|| undescribed.collect())
+    }
+
     /// Notes what an answer said under the directory's lease.
     pub(super) fn set(&mut self, name: &FileName, found: Name) {
         if found == Name::Absent {

@@ -17,6 +17,9 @@ use super::squashed::Permission;
 /// The attributes of so many entries of a listing cost about as much as one lookup.
 const ENTRIES_PER_LOOKUP: usize = 32;
 
+/// More files than these are better brought home together by a listing than one by one, by who goes on to look at each.
+const MOST_WRITTEN: usize = 32;
+
 // === impl NodeCache ===
 
 impl NodeCache {
@@ -31,12 +34,32 @@ impl NodeCache {
         memory.look_into(directory, |known, tenures| known.describes_many(tenures)) == Some(true)
     }
 
-    /// Whether so few of its entries are not, that they are better looked up than listed once more.
-    pub(in crate::fs) fn describes_most(&self, directory: InodeNo, entries: &[DirEntry]) -> bool {
+    /// The same of a small one that nobody else has changed: whether all are, but for those that `is_written`.
+    pub(in crate::fs) fn describes_all(
+        &self,
+        directory: InodeNo,
+        is_written: impl Fn(InodeNo) -> bool,
+    ) -> bool {
+        let missing =
+            self.inner.lock().memory.look_into(directory, |known, t| known.undescribed_of_few(t));
+        missing.flatten().is_some_and(|missing| missing.into_iter().all(is_written))
+    }
+
+    /// Whether so few of its entries are not, that they are better looked up than listed once more. Some that `is_written` do not
+    /// count: to tell of those the home would ask for what is kept back, and for its lease. That is called without the lock.
+    pub(in crate::fs) fn describes_most(
+        &self,
+        (directory, entries): (InodeNo, &[DirEntry]),
+        is_written: impl Fn(InodeNo) -> bool,
+    ) -> bool {
         let missing = self.inner.lock().memory.look_into(directory, |known, tenures| {
-            entries.iter().filter(|entry| !known.describes(&entry.name, tenures)).count()
+            let missing = entries.iter().filter(|entry| !known.describes(&entry.name, tenures));
+            missing.map(|entry| entry.ino).collect::<Vec<_>>()
         });
-        missing.is_some_and(|missing| missing <= entries.len().div_ceil(ENTRIES_PER_LOOKUP))
+        missing.is_some_and(|missing| {
+            let written = missing.iter().filter(|ino| is_written(**ino)).take(MOST_WRITTEN).count();
+            missing.len() - written <= entries.len().div_ceil(ENTRIES_PER_LOOKUP)
+        })
     }
 
     /// A directory is about to be listed: its listing is remembered again if this mount has only removed names since.

@@ -210,7 +210,7 @@ impl MountedFs {
         let Ok(_) = self.settle_later(request.asker, key).await else { return };
         let entries = entries_of(&cache, &request.caller, place.reached());
         let is_described =
-            entries.is_some_and(|entries| cache.describes_most(place.home, &entries));
+            entries.is_some_and(|entries| cache.describes_most((place.home, &entries), |_| false));
         let detail = if is_described { Detail::Names } else { Detail::Attributes };
         list_whole(&cache, (&place.backing, &request.origin()), place.reached(), detail).await;
         self.cache.trim();
