@@ -378,6 +378,9 @@ impl fuser::Filesystem for Port {
 
     fn statfs(&self, r: &fuser::Request, number: INodeNo, reply: fuser::ReplyStatfs) {
         let (asker, ino) = (asker(r), ino(number));
+        if let Some(figures) = self.fs.seen_statfs(ino) {
+            return Self::answer_known("statfs", reply, Ok(figures));
+        }
         self.answer(
             "statfs",
             reply,

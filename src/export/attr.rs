@@ -62,22 +62,10 @@ impl Export {
     }
 
     pub(super) fn stat_fs(&self, file: &FileId) -> Result<StatFs, Errno> {
-        let found = match self.tree.find(file)? {
-            Node::File(found) => found,
-            Node::Barred(_) => return Ok(StatFs { name_max: 255, ..StatFs::default() }),
-        };
-        let figures = rustix::fs::fstatvfs(&found.fd)?;
-        let narrow = |figure: u64| u32::try_from(figure).unwrap_or(u32::MAX);
-        Ok(StatFs {
-            fragment_size: narrow(figures.f_frsize),
-            block_size: narrow(figures.f_bsize),
-            blocks: figures.f_blocks,
-            blocks_free: figures.f_bfree,
-            blocks_available: figures.f_bavail,
-            files: figures.f_files,
-            files_free: figures.f_ffree,
-            name_max: narrow(figures.f_namemax),
-        })
+        match self.tree.find(file)? {
+            Node::File(found) => figures_of(found.as_fd()),
+            Node::Barred(_) => Ok(StatFs { name_max: 255, ..StatFs::default() }),
+        }
     }
 
     pub(super) fn check_access(
@@ -211,4 +199,20 @@ fn timespec(time: Option<SetTime>) -> Timespec {
             Timespec { tv_sec: seconds, tv_nsec: i64::from(nanos.min(1_000_000_000)) }
         }
     }
+}
+
+/// Those of the file system that a file is in.
+pub(super) fn figures_of(file: BorrowedFd<'_>) -> Result<StatFs, Errno> {
+    let figures = rustix::fs::fstatvfs(file)?;
+    let narrow = |figure: u64| u32::try_from(figure).unwrap_or(u32::MAX);
+    Ok(StatFs {
+        fragment_size: narrow(figures.f_frsize),
+        block_size: narrow(figures.f_bsize),
+        blocks: figures.f_blocks,
+        blocks_free: figures.f_bfree,
+        blocks_available: figures.f_bavail,
+        files: figures.f_files,
+        files_free: figures.f_ffree,
+        name_max: narrow(figures.f_namemax),
+    })
 }

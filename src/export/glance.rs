@@ -10,6 +10,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, StatxFlags};
 use rustix::io::Errno as Failed;
 
 use super::Export;
+use super::attr::figures_of;
 use super::execute::Opens;
 use super::file_id::FileRef;
 use super::hidden::Reached;
@@ -17,14 +18,14 @@ use super::mounts::{reopen, with_stat};
 use super::open_file::{OpenFile, Opening, kernel_flags};
 use super::sys;
 use super::tree::{BY_HANDLE, CONFINED, Found, Node, Tree};
-use super::xattr::lacks_acl;
+use super::xattr::lacks;
 use crate::types::op::{Entry, Open, Operation, Outcome, SetLock};
-use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags, OpenId};
+use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags, OpenId, Xattrs};
 
 // === impl Export ===
 
 impl Export {
-    /// Executes a `Lookup`, a `GetAttr` or a `ReadLink`, whoever asks. `None` where that might have to wait or takes a closer
+    /// Executes a `Lookup`, a `GetAttr`, a `ReadLink`, a `StatFsOf`, or a `GetXattr` of what is not there, whoever asks. `None` where that might have to wait or takes a closer
     /// look, and for all other operations.
     pub fn glance(
         &self,
@@ -45,6 +46,13 @@ impl Export {
                 let is_link = found.kind() == Ok(FileKind::Symlink);
                 let target = is_link.then(|| rustix::fs::readlinkat(&found.fd, "", Vec::new()))?;
                 Ok(Outcome::Target(target.ok()?.into_bytes().into()))
+            }
+            Operation::StatFsOf(asked) => {
+                Ok(Outcome::StatFs(figures_of(tree.glance(&asked.file)?.as_fd()).ok()?))
+            }
+            Operation::GetXattr(get) => {
+                let is_missing = lacks(tree.glance(&get.file)?.as_fd(), get.name.as_bytes());
+                Err(is_missing.then_some(Errno::NoData)?)
             }
             _ => return None,
         })
@@ -98,7 +106,7 @@ impl Opening<'_> {
         let may_read = if found.stat.stx_uid == self.caller.uid {
             mode & 0o400 != 0
         } else {
-            mode & 0o044 == 0o044 && lacks_acl(found.as_fd())
+            mode & 0o044 == 0o044 && lacks(found.as_fd(), Xattrs::ACL)
         };
         if !may_read {
             return self.open(&Node::File(found));

@@ -81,9 +81,9 @@ impl Export {
     }
 }
 
-/// Whether a file is known to have no access control list.
-pub(super) fn lacks_acl(file: BorrowedFd<'_>) -> bool {
-    let length = rustix::fs::getxattr(proc_path(file), Xattrs::ACL, &mut [0_u8; 0]);
+/// Whether a file is known to have no attribute of this name.
+pub(super) fn lacks(file: BorrowedFd<'_>, name: &[u8]) -> bool {
+    let length = rustix::fs::getxattr(proc_path(file), name, &mut [0_u8; 0]);
     length == Err(rustix::io::Errno::NODATA)
 }
 

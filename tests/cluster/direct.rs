@@ -89,6 +89,40 @@ fn what_nobody_else_remembers_is_changed_without_a_message() {
 }
 
 #[test]
+fn a_program_is_made_without_a_message_and_runs_nowhere_until_it_is_closed() {
+    let cluster = with_consent();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let before = asked(n2);
+    n2.run("cd /mfs/n2/data/d && for i in $(seq 20); do cp /bin/true $i && ./$i || exit; done");
+    assert_eq!(asked(n2), before, "{}", n2.mount_figures());
+    let program = "import os
+f = os.open('/mfs/n2/data/d/new', os.O_CREAT | os.O_WRONLY, 0o755)
+os.write(f, open('/bin/true', 'rb').read()); print('begun', flush=True); input()";
+    n2.run_paused(program, &[], || {
+        for node in [n1, n2] {
+            let said = node.refused("/mfs/n2/data/d/new");
+            assert!(said.contains("Text file busy"), "{said}");
+        }
+    });
+    n1.run("/mfs/n2/data/d/new");
+}
+
+#[test]
+fn who_lists_files_that_local_processes_change_has_none_of_them_looked_at() {
+    let cluster = with_consent();
+    let n2 = cluster.node(2);
+    let looks = || n2.mount_figures()["mfs_mount_direct_operations_total"]["Lookup"].as_u64();
+    n2.run("cd /data/d && touch $(seq 30)");
+    let before = looks().unwrap_or(0);
+    let program = "import os
+for turn in range(300):
+    for name in os.listdir('/data/d'): os.utime('/data/d/' + name)
+    open('/data/d/new', 'x').close(); assert len(os.listdir('.')) == 31; os.unlink('/data/d/new')";
+    n2.run(&format!("cd /mfs/n2/data/d && python3 -c \"{program}\""));
+    assert!(looks().unwrap_or(0) < before + 1_000, "{}", n2.mount_figures());
+}
+
+#[test]
 fn files_of_an_overlay_are_changed_without_a_message_and_leave_nothing_open() {
     let cluster = with_consent_in(OVERLAY);
     let n2 = cluster.node(2);

@@ -7,9 +7,11 @@ use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mfs::export::{Abilities, Opens};
-use mfs::types::op::{GetAttr, Lookup, MakeDir, Open, Operation, Outcome, ReadLink};
-use mfs::types::{Access, Caller, Errno, OpenFlags};
-use rustix::fs::{CWD, Mode, mkfifoat};
+use mfs::types::op::{
+    GetAttr, GetXattr, Lookup, MakeDir, Open, Operation, Outcome, ReadLink, StatFsOf,
+};
+use mfs::types::{Access, Caller, Errno, OpenFlags, XattrName};
+use rustix::fs::{CWD, Mode, XattrFlags, mkfifoat, setxattr, statvfs};
 
 use crate::lab::{Lab, as_glanced, name, needs_root, open_id};
 
@@ -48,6 +50,22 @@ fn names_attributes_and_links_that_are_in_memory_are_seen_at_once() {
     };
     assert_eq!((attr.nlink, attr.size), (0, 4));
     assert_eq!(glance(&lab, get(Some(open_id(2)))), None);
+}
+
+#[test]
+fn so_are_the_figures_of_a_file_system_and_that_an_extended_attribute_is_missing() {
+    needs_root();
+    let lab = Lab::new();
+    std::fs::write(lab.path("file"), b"text").unwrap();
+    let file = lab.walk("file").unwrap().file;
+    let Some(Ok(Outcome::StatFs(seen))) = glance(&lab, StatFsOf { file: file.clone() }) else {
+        panic!("they are not seen")
+    };
+    assert_eq!(seen.blocks, statvfs(lab.path("file")).unwrap().f_blocks);
+    let get = GetXattr { file, name: XattrName::parse(b"trusted.a".to_vec()).unwrap() };
+    assert_eq!(glance(&lab, get.clone()), Some(Err(Errno::NoData)));
+    setxattr(lab.path("file"), "trusted.a", b"", XattrFlags::empty()).unwrap();
+    assert_eq!(glance(&lab, get), None, "not everybody may see what is there");
 }
 
 #[test]

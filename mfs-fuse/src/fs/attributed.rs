@@ -7,7 +7,8 @@
 //! for the names alone unless somebody uses what they lead to.
 //!
 //! What it has already it would only forget something of (access control lists). So if it finds the files of a directory by
-//! itself, it gets but the two names that every directory has, and goes on with names alone.
+//! itself, it gets but the two names that every directory has, and goes on with names alone. So it does if they are not remembered: what is
+//! seen of them it may not believe, and would look up again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,6 +143,18 @@ impl MountedFs {
         *self.unfinished.beside.borrow() == Some(directory)
     }
 
+    /// Whether what the first name of a listing leads to is remembered, and so probably what the others do.
+    fn are_remembered(&self, uid: u32, parent: InodeNo, entries: &[PageEntry]) -> bool {
+        let first = || {
+            let (name, ..) = entries.iter().find(|entry| !is_dot(&entry.0))?;
+            let (node, file, home) = self.at_home(&self.inodes.find(parent)?)?;
+            let (directory, name) =
+                (Reached { home, file: &file }, FileName::parse(name.clone()).ok()?);
+            self.cache.node(node).entry(since_boot(), uid, directory, &name)
+        };
+        first().is_some()
+    }
+
     /// Whether the kernel finds the first file of a listing by itself, and so probably the others, with their attributes.
     fn are_found(&self, parent: InodeNo, entries: &[PageEntry]) -> bool {
         let is_file = |entry: &&PageEntry| entry.2 == FileKind::Regular;
@@ -211,7 +224,9 @@ impl MountedFs {
 impl AttributedPage {
     fn new(fs: &Arc<MountedFs>, (asker, parent): (Asker, InodeNo), page: Page) -> Self {
         let (fs, uid, mut entries) = (Arc::clone(fs), asker.uid, page.entries);
-        if entries.first().is_some_and(|entry| is_dot(&entry.0)) && fs.are_found(parent, &entries) {
+        if entries.first().is_some_and(|entry| is_dot(&entry.0))
+            && (fs.are_found(parent, &entries) || !fs.are_remembered(uid, parent, &entries))
+        {
             entries.retain(|entry| is_dot(&entry.0));
         }
         let last = entries.last().map(|entry| entry.3);

@@ -1,8 +1,8 @@
 //! Changes of this node's own files that this process makes by itself, with the consent of mfsd (`mfs::consent`): as long
 //! as nobody else remembers what they change, nobody need be asked to forget it.
 //!
-//! Names, attributes, and files that are written. Programs are started so, but not written: others may run them, which mfsd knows. Nor new
-//! directories: what is asked for in them is remembered from the first time on, which takes a lease.
+//! Names, attributes, and files that are written. Programs are started and made so, but not opened to be written: others may run them, which
+//! mfsd knows. Nor new directories: what is asked for in them is remembered from the first time on, which takes a lease.
 
 use std::sync::Arc;
 
@@ -99,6 +99,11 @@ impl Local {
                 || !(self.serves(file) || self.export().is_known_elsewhere(file))
         };
         if Touched::by(&operation).is_none_or(|touched| touched.files.iter().any(is_left)) {
+            return Err(operation);
+        }
+        // Who would run it is refused by a lease of the kernel alone (`export::programs`).
+        let makes_program = matches!(&operation, Operation::Create(new) if new.mode & RUNS != 0);
+        if makes_program && !self.export().abilities().leases {
             return Err(operation);
         }
         let Some((changes, cache)) = self.direct.inner.lock().consent.clone() else {
@@ -285,7 +290,7 @@ impl<'a> Touched<'a> {
         Some(match operation {
             Operation::MakeNode(op) => files(&[&op.parent]),
             Operation::MakeSymlink(op) => files(&[&op.parent]),
-            Operation::Create(op) if op.mode & RUNS == 0 => files(&[&op.parent]),
+            Operation::Create(op) => files(&[&op.parent]),
             Operation::Open(op) if op.access.writes() => files(&[&op.file]),
             Operation::Link(op) => files(&[&op.parent, &op.file]),
             Operation::Unlink(op) => names(&[(&op.parent, &op.name)]),

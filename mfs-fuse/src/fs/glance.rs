@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mfs::clock::since_boot;
+use mfs::clock::{since_boot, unix_seconds};
 use mfs::types::op::{self, Entry, Operation, Outcome};
-use mfs::types::{Access, Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeId, OpenFlags};
+use mfs::types::{
+    Access, Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeId, OpenFlags, StatFs, XattrName,
+};
 
 use super::ahead::Missed;
 use super::backing::Backing;
@@ -19,10 +21,14 @@ use super::handle_map::{Leaving, OpenFile};
 use super::inode_map::Subject;
 use super::io::{Opened, is_due};
 use super::known::Believed;
+use super::listing::SMALL_DIRECTORY;
 use super::local::Local;
 use super::process::Asker;
 use super::rights::{is_allowed, plain_caller};
 use super::{MountedFs, Place};
+
+/// For so long after a change a directory is hardly written to its disk yet, and so in memory (`dirty_writeback_centisecs`).
+const JUST_CHANGED: Duration = Duration::from_secs(5);
 
 // === impl MountedFs ===
 
@@ -228,6 +234,37 @@ impl MountedFs {
             Ok(Outcome::Target(target)) => Some(target),
             _ => None,
         }
+    }
+
+    /// [`Self::statfs`] of a file of this node.
+    pub fn seen_statfs(&self, ino: InodeNo) -> Option<StatFs> {
+        let (_, local, file) = self.own(&self.inodes.find(ino)?)?;
+        match local.glance(&op::StatFsOf { file }.into())? {
+            Ok(Outcome::StatFs(figures)) => Some(figures),
+            _ => None,
+        }
+    }
+
+    /// Whether a file of this node is seen not to have an extended attribute.
+    pub(super) fn is_seen_to_lack(&self, ino: InodeNo, name: &XattrName) -> bool {
+        let own = self.inodes.find(ino).and_then(|subject| self.own(&subject));
+        own.is_some_and(|(_, local, file)| {
+            let get = op::GetXattr { file, name: name.clone() };
+            local.glance(&get.into()) == Some(Err(Errno::NoData))
+        })
+    }
+
+    /// Whether a directory is this node's, and listed in less time than it is worth to hand that to other threads: it is small, and in
+    /// memory since it was just changed. Only on those would a disk that hangs be waited for with a deadline.
+    pub fn is_soon_listed(&self, ino: InodeNo) -> bool {
+        let own = self.inodes.find(ino).and_then(|subject| self.own(&subject));
+        // There is no glance at a file system that may hang.
+        own.is_some_and(|(_, local, file)| {
+            let seen = local.glance(&op::GetAttr { file, open: None }.into());
+            let Some(Ok(Outcome::Attr(attr))) = seen else { return false };
+            let age = unix_seconds().cast_signed().abs_diff(attr.ctime.seconds);
+            attr.size <= SMALL_DIRECTORY && age <= JUST_CHANGED.as_secs()
+        })
     }
 
     /// Whether a file is this node's, and used directly.

@@ -308,11 +308,9 @@ impl Port {
         if let Some(page) = self.fs.known_page(asker, ino, fh, offset) {
             return Self::answer_known("readdir", reply, Ok(page));
         }
-        self.answer(
-            "readdir",
-            reply,
-            move |fs| async move { fs.readdir(asker, ino, fh, offset).await },
-        );
+        self.answer_itself(self.fs.is_soon_listed(ino), "readdir", reply, move |fs| async move {
+            fs.readdir(asker, ino, fh, offset).await
+        });
     }
 
     /// The same with the attributes of its files.
@@ -333,7 +331,8 @@ impl Port {
         if let Some(page) = known.take_if(AttributedPage::is_ready) {
             return Self::answer_known("readdirplus", reply, Ok(page));
         }
-        self.answer("readdirplus", reply, move |fs| async move {
+        let itself = known.is_none() && self.fs.is_soon_listed(ino);
+        self.answer_itself(itself, "readdirplus", reply, move |fs| async move {
             fs.readdir_attributed(asker, (ino, fh), offset, known).await
         });
     }
