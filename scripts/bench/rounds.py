@@ -26,7 +26,7 @@ MOUNTS_BEFORE = {"mounts": 1000}
 # Groups for which the home keeps times of access as most do (relatime), and before each round no file was read for long.
 UNREAD = {"unread", "afterwards"}
 # Programs that a group runs and a machine may lack; the packages of Debian have the same names.
-PROGRAMS = {"trees": ["rsync", "unzip"], "searches": ["g++"], "renames": ["rsync"]}
+PROGRAMS = {"trees": ["rsync", "unzip"], "searches": ["g++"], "renames": ["rsync"], "office": ["dbench"]}
 
 
 def each(command):
@@ -114,6 +114,37 @@ def paced(directory, _inputs):
         time.sleep(0.01 * (number % 2))
         taken += growth.each(lambda name: os.close(os.open(name, os.O_CREAT | os.O_WRONLY)), [f"{top}/{number}"])
     yield "create a file, two every 10 ms", taken / 200
+    run(["rm", "-r", top])
+
+
+def office(directory, _inputs):
+    """What a file server does for its clients: it opens all for reading and writing, and lists a directory for each name that is missing."""
+    top = f"{directory}/top"
+    os.mkdir(top)
+    names = [f"{top}/{number}" for number in range(20)]
+    for name in names:
+        Path(name).write_bytes(bytes(100_000))
+
+    def change(name):
+        with open(name, "r+b", buffering=0) as file:
+            os.pwrite(file.fileno(), file.read(512), 0)
+
+    def add(_):
+        os.close(os.open(f"{top}/new", os.O_CREAT | os.O_WRONLY, 0o644))
+        os.listdir(top)
+        os.unlink(f"{top}/new")
+
+    yield "open, read a header, write it, close", growth.each(change, names * 10)
+    yield "make a file beside 20, list all, remove it", growth.each(add, range(200))
+    with contextlib.ExitStack() as stack:
+        files = [stack.enter_context(open(name, "r+b", buffering=0)).fileno() for name in names[:4]]
+        yield "the same, and write to 4 that are open", growth.each(lambda _: add([os.pwrite(file, b"x", 0) for file in files]), range(200))
+        yield "fstat and write", growth.each(lambda _: (os.fstat(files[0]), os.pwrite(files[0], b"x", 0)), range(500))
+    yield "make a file that may be run", growth.each(lambda number: os.close(os.open(f"{top}/program{number}", os.O_CREAT | os.O_WRONLY, 0o755)), range(200))
+    yield "statfs", growth.each(os.statvfs, [top] * 500)
+    for clients in ["1", "4"]:
+        said = run(["dbench", "-D", top, "-t", "3", clients])
+        yield f"a megabyte of dbench, clients: {clients}", 1e6 / float(said.split("Throughput")[1].split()[0])
     run(["rm", "-r", top])
 
 
@@ -1019,7 +1050,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
-    "buckets": buckets, "many-buckets": many_buckets}
+    "buckets": buckets, "many-buckets": many_buckets, "office": office}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
