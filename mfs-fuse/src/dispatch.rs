@@ -378,7 +378,7 @@ impl fuser::Filesystem for Port {
 
     fn statfs(&self, r: &fuser::Request, number: INodeNo, reply: fuser::ReplyStatfs) {
         let (asker, ino) = (asker(r), ino(number));
-        if let Some(figures) = self.fs.seen_statfs(ino) {
+        if let Some(figures) = self.turns.take().and_then(|_turn| self.fs.seen_statfs(ino)) {
             return Self::answer_known("statfs", reply, Ok(figures));
         }
         self.answer(
@@ -420,6 +420,10 @@ impl fuser::Filesystem for Port {
         let known = name.as_ref().ok();
         if let Some(known) = known.and_then(|name| self.fs.known_xattr(asker, ino, name)) {
             return Self::answer_known("getxattr", reply, known);
+        }
+        let is_missing = |name| self.fs.is_seen_to_lack(asker, ino, name);
+        if self.turns.take().is_some_and(|_turn| known.is_some_and(is_missing)) {
+            return Self::answer_known("getxattr", reply, Err::<Bytes, _>(Errno::NoData));
         }
         self.answer_in(ino, "getxattr", reply, move |fs| async move {
             fs.unless_missed(asker, ino, fs.getxattr(&Request::of(asker), ino, name?).await)

@@ -26,7 +26,7 @@ use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags,
 
 impl Export {
     /// Executes a `Lookup`, a `GetAttr`, a `ReadLink`, a `StatFsOf`, or a `GetXattr` of what is not there, whoever asks. `None` where that might have to wait or takes a closer
-    /// look, and for all other operations.
+    /// look, and for all other operations. The last two may wait for a local disk all the same.
     pub fn glance(
         &self,
         operation: &Operation,

@@ -101,9 +101,10 @@ impl Local {
         if Touched::by(&operation).is_none_or(|touched| touched.files.iter().any(is_left)) {
             return Err(operation);
         }
-        // Who would run it is refused by a lease of the kernel alone (`export::programs`).
-        let makes_program = matches!(&operation, Operation::Create(new) if new.mode & RUNS != 0);
-        if makes_program && !self.export().abilities().leases {
+        if let Operation::Create(new) = &operation
+            && new.mode & RUNS != 0
+            && !self.has_leases_in(&new.parent)
+        {
             return Err(operation);
         }
         let Some((changes, cache)) = self.direct.inner.lock().consent.clone() else {
@@ -163,6 +164,13 @@ impl Local {
             Ok(Tried::Left(operation)) => Err(operation),
             Err(errno) => Ok(Answered::unknown(errno)),
         }
+    }
+
+    /// Whether the kernel has leases for the files of a directory: by these alone mfsd refuses to run what is written here
+    /// (`export::programs`). File systems of clusters have none, and there is no glance at them.
+    fn has_leases_in(&self, directory: &FileId) -> bool {
+        let look = GetAttr { file: directory.clone(), open: None }.into();
+        self.export().abilities().leases && self.glance(&look).is_some()
     }
 
     /// Opens a program that nobody writes, to run it. `None`: that is left to mfsd, which also says what is wrong.

@@ -1,5 +1,5 @@
 //! What this node's own files say (dfsa=1), looked at on the thread that read the request: a hand-over to other
-//! threads and back would take ten times as long. Nothing here waits; `None` means that the request takes the usual way.
+//! threads and back would take ten times as long. Nothing here waits, but what says that it needs a turn (`turns`); `None` means that the request takes the usual way.
 //!
 //! As with what is remembered (`known`), the kernel has decided whether the asker may look. What is looked at again
 //! and again is remembered, too, while mfsd promises to say when it changes: a directory that many names are looked up
@@ -20,7 +20,7 @@ use super::backing::Backing;
 use super::handle_map::{Leaving, OpenFile};
 use super::inode_map::Subject;
 use super::io::{Opened, is_due};
-use super::known::Believed;
+use super::known::{Believed, CAPABILITY_XATTR};
 use super::listing::SMALL_DIRECTORY;
 use super::local::Local;
 use super::process::Asker;
@@ -236,7 +236,7 @@ impl MountedFs {
         }
     }
 
-    /// [`Self::statfs`] of a file of this node.
+    /// [`Self::statfs`] of a file of this node. To be called with a turn.
     pub fn seen_statfs(&self, ino: InodeNo) -> Option<StatFs> {
         let (_, local, file) = self.own(&self.inodes.find(ino)?)?;
         match local.glance(&op::StatFsOf { file }.into())? {
@@ -245,8 +245,12 @@ impl MountedFs {
         }
     }
 
-    /// Whether a file of this node is seen not to have an extended attribute.
-    pub(super) fn is_seen_to_lack(&self, ino: InodeNo, name: &XattrName) -> bool {
+    /// Whether the capabilities of a file of this node are asked for, and it is seen to have none. What is being written is not
+    /// remembered, and the kernel asks anew with the first write after each stat(2). To be called with a turn.
+    pub fn is_seen_to_lack(&self, asker: Asker, ino: InodeNo, name: &XattrName) -> bool {
+        if name.as_bytes() != CAPABILITY_XATTR || self.is_doubtful(asker, ino) {
+            return false;
+        }
         let own = self.inodes.find(ino).and_then(|subject| self.own(&subject));
         own.is_some_and(|(_, local, file)| {
             let get = op::GetXattr { file, name: name.clone() };

@@ -293,12 +293,7 @@ impl MountedFs {
             return Some(Err(Errno::NoData));
         }
         let look = |cache: &NodeCache, now| cache.xattr(now, asker.uid, home, name);
-        // What is being written is not remembered, and the kernel asks anew with the first write after each stat(2).
-        let seen = || {
-            let is_missing = name.as_bytes() == CAPABILITY_XATTR && self.is_seen_to_lack(ino, name);
-            is_missing.then_some(Err(Errno::NoData))
-        };
-        let value = counted(Ask::GetXattr, &self.cache.node(node), look).or_else(seen)?;
+        let value = counted(Ask::GetXattr, &self.cache.node(node), look)?;
         Some(value.map_err(|errno| unlabelled(name, errno)))
     }
 

@@ -331,7 +331,8 @@ impl Port {
         if let Some(page) = known.take_if(AttributedPage::is_ready) {
             return Self::answer_known("readdirplus", reply, Ok(page));
         }
-        let itself = known.is_none() && self.fs.is_soon_listed(ino);
+        // Further on a page may begin with a name that is looked up, and leads into another file system.
+        let itself = offset == 0 && known.is_none() && self.fs.is_soon_listed(ino);
         self.answer_itself(itself, "readdirplus", reply, move |fs| async move {
             fs.readdir_attributed(asker, (ino, fh), offset, known).await
         });
