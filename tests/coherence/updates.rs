@@ -241,7 +241,8 @@ for g, name, content in each(): os.pwrite(g, b'new', 0)";
     let quiet = Quiet::mount(two);
     let line = format!("python3 -I -c \"{BEGIN}{MANY}{program}\"");
     let [read] = quiet.raised_by(&line, ["mfs_client_read_bytes_total"]);
-    assert!(read <= 4 * 32_768, "{read} bytes");
+    // The beginning of `f`, and the two files after it: the third has 5,000 bytes.
+    assert!(read < 32_768 + 5_000, "{read} bytes");
 }
 
 fn a_listing_after_an_own_change_leaves_what_is_kept_back(two: &Two<'_>) {
