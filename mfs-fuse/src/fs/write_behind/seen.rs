@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use mfs::ebb::give_back_memory;
+use mfs::types::op::MAX_BEGINNING;
 
 use super::reserve::Reserved;
 use crate::fs::pages::apart;
@@ -109,7 +110,7 @@ impl Seen {
         }
         let start = offset - offset % PAGE;
         let asked = offset.checked_add(size.into())?.checked_next_multiple_of(PAGE)? - start;
-        let bet = if start == 0 { LARGE as u64 } else { 2 * self.known_before(start) };
+        let bet = if start == 0 { MAX_BEGINNING.into() } else { 2 * self.known_before(start) };
         let in_sequence = if bet > 0 { (start, bet) } else { self.backwards(start, asked) };
         let around = (in_sequence.1 < AROUND.0).then(|| self.around(start, asked, reserve));
         let (start, bet) = around.flatten().unwrap_or(in_sequence);
