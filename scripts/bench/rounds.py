@@ -118,7 +118,7 @@ def paced(directory, _inputs):
 
 
 def office(directory, _inputs):
-    """What a file server does for its clients: it opens all for reading and writing, and lists a directory for each name that is missing."""
+    """What dbench does as a file server: it opens all for reading and writing, and lists a directory for each name that is missing."""
     top = f"{directory}/top"
     os.mkdir(top)
     names = [f"{top}/{number}" for number in range(20)]

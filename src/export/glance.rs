@@ -25,8 +25,8 @@ use crate::types::{Access, Caller, Errno, FileId, FileKind, FileName, OpenFlags,
 // === impl Export ===
 
 impl Export {
-    /// Executes a `Lookup`, a `GetAttr`, a `ReadLink`, a `StatFsOf`, or a `GetXattr` of what is not there, whoever asks. `None` where that might have to wait or takes a closer
-    /// look, and for all other operations. The last two may wait for a local disk all the same.
+    /// Executes a `Lookup`, a `GetAttr`, a `ReadLink`, a `StatFsOf`, or a `GetXattr` of what is not there, whoever asks; the last two
+    /// may wait for a local disk. `None` where anything else might be waited for or it takes a closer look, and for all other operations.
     pub fn glance(
         &self,
         operation: &Operation,

@@ -1,5 +1,6 @@
 //! What this node's own files say (dfsa=1), looked at on the thread that read the request: a hand-over to other
-//! threads and back would take ten times as long. Nothing here waits, but what says that it needs a turn (`turns`); `None` means that the request takes the usual way.
+//! threads and back would take ten times as long. Only what says that it needs a turn (`turns`) may wait. `None` means that the
+//! request takes the usual way.
 //!
 //! As with what is remembered (`known`), the kernel has decided whether the asker may look. What is looked at again
 //! and again is remembered, too, while mfsd promises to say when it changes: a directory that many names are looked up
@@ -259,7 +260,7 @@ impl MountedFs {
     }
 
     /// Whether a directory is this node's, and listed in less time than it is worth to hand that to other threads: it is small, and in
-    /// memory since it was just changed. Only on those would a disk that hangs be waited for with a deadline.
+    /// memory since it was just changed. Any other is left to those threads, which are waited for with a deadline.
     pub fn is_soon_listed(&self, ino: InodeNo) -> bool {
         let own = self.inodes.find(ino).and_then(|subject| self.own(&subject));
         // There is no glance at a file system that may hang.

@@ -1,5 +1,5 @@
 //! `Beginnings`: the first bytes of a file that is opened for reading and writing come with that, for a thread that has read those of
-//! its last ones. So do programs that change records or headers, sqlite, and servers that open all for both, as Samba.
+//! its last ones. So do programs that change records or headers, and dbench.
 //!
 //! Not for others: the bytes would be sent in vain, and the file get a new time of access.
 
