@@ -85,7 +85,14 @@ impl Lab {
             && *caller == Caller::root()
         {
             self.glances.fetch_add(1, Relaxed);
-            let looked = outcome.clone().map(as_glanced);
+            let mut looked = outcome.clone().map(as_glanced);
+            // What is free others change between the two.
+            if let (Ok(Outcome::StatFs(first)), Ok(Outcome::StatFs(then))) = (&mut looked, &glanced)
+            {
+                first.blocks_free = then.blocks_free;
+                first.blocks_available = then.blocks_available;
+                first.files_free = then.files_free;
+            }
             assert_eq!(glanced, looked, "what is seen at a glance is what a closer look shows");
         }
         C::answer(outcome?).ok_or(Errno::Proto)
