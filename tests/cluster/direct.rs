@@ -122,6 +122,26 @@ for turn in range(300):
     assert!(looks().unwrap_or(0) < before + 1_000, "{}", n2.mount_figures());
 }
 
+/// Nobody serves `m`. The kernel wants attributes with a later page only if a name of the directory was looked up meanwhile.
+#[test]
+fn a_listing_ends_although_one_of_its_pages_begins_with_a_mount_that_hangs() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=2").up();
+    let program = "import ctypes, os, threading
+libc, page, listed = ctypes.CDLL(None), ctypes.create_string_buffer(4096), []
+os.makedirs('/data/d/m')
+device = os.open('/dev/fuse', os.O_RDWR)
+assert libc.mount(b'none', b'/data/d/m', b'fuse', 0, b'fd=%d,rootmode=40000,user_id=0,group_id=0' % device) == 0
+directory = os.open('/mfs/n2/data/d', os.O_RDONLY)
+def read():
+    open('/data/d/f', 'x').close()
+    while libc.getdents64(directory, page, 4096) > 0: listed.append(page.raw); os.stat('f', dir_fd=directory)
+reader = threading.Thread(target=read); reader.start(); reader.join(60)
+waits = reader.is_alive()
+os.close(device)
+assert not waits and any(b'm' + bytes(1) in raw[19:] for raw in listed)";
+    cluster.node(2).run(&format!("python3 -c \"{program}\""));
+}
+
 #[test]
 fn files_of_an_overlay_are_changed_without_a_message_and_leave_nothing_open() {
     let cluster = with_consent_in(OVERLAY);

@@ -15,6 +15,7 @@ cases! {
         a_change_right_after_a_reading_comes_after_its_new_time,
         backups_that_keep_the_times_find_files_fetched_ahead,
         a_remembered_file_gets_a_new_time_when_its_old_one_is_due,
+        a_beginning_that_comes_with_an_opening_gives_two_unread_files_a_new_time,
         own_files_stay_remembered_with_their_new_times,
         where_the_time_is_not_kept_nobody_asks_for_it_until_it_is,
         small_readings_of_what_is_in_memory_wake_no_thread_of_the_home,
@@ -126,6 +127,18 @@ fn a_remembered_file_gets_a_new_time_when_its_old_one_is_due(two: &Two<'_>) {
         files.are_read("f");
         files.are_shown_by(&quiet);
     }
+}
+
+fn a_beginning_that_comes_with_an_opening_gives_two_unread_files_a_new_time(two: &Two<'_>) {
+    let (files, quiet) = (Unread::make(two, "{1..6}"), Quiet::mount(two));
+    let program = "import os
+for name in '123456':
+    f = os.open('disk/' + name, os.O_RDWR)
+    if name < '3': os.read(f, 9)
+    os.close(f)";
+    quiet.run(&format!("python3 -c \"{program}\""));
+    files.are_read("1\n2\n3\n4");
+    files.are_shown_by(&quiet);
 }
 
 fn own_files_stay_remembered_with_their_new_times(two: &Two<'_>) {

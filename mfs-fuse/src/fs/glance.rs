@@ -263,10 +263,7 @@ impl MountedFs {
     /// memory since it was just changed. Any other is left to those threads, which are waited for with a deadline.
     pub fn is_soon_listed(&self, ino: InodeNo) -> bool {
         let own = self.inodes.find(ino).and_then(|subject| self.own(&subject));
-        // There is no glance at a file system that may hang.
-        own.is_some_and(|(_, local, file)| {
-            let seen = local.glance(&op::GetAttr { file, open: None }.into());
-            let Some(Ok(Outcome::Attr(attr))) = seen else { return false };
+        own.and_then(|(_, local, file)| local.glance_at(&file)).is_some_and(|attr| {
             let age = unix_seconds().cast_signed().abs_diff(attr.ctime.seconds);
             attr.size <= SMALL_DIRECTORY && age <= JUST_CHANGED.as_secs()
         })

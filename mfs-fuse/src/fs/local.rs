@@ -390,6 +390,14 @@ impl Local {
         Some(outcome)
     }
 
+    /// The attributes of a file by a glance. There is none at a file system that may hang.
+    pub(super) fn glance_at(&self, file: &FileId) -> Option<Attr> {
+        match self.glance(&op::GetAttr { file: file.clone(), open: None }.into())? {
+            Ok(Outcome::Attr(attr)) => Some(attr),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
     /// Opens a file for reading, to be given to the kernel, without waiting; see [`Export::open_at_once`].
     pub fn open_at_once(
         &self,
