@@ -1037,6 +1037,25 @@ def twice(directory, _inputs):
         yield f"write {4 * count:,} KiB to a NamedTemporaryFile by its name", growth.each(save, range(3 + 200 // count))
 
 
+def flocks(directory, _inputs):
+    """Files that are locked as soon as they are open, by the calls that HDF5 and Python's filelock make."""
+    def use(name, mode, how, act):
+        with open(name, mode, buffering=0) as file:
+            fcntl.flock(file, how | fcntl.LOCK_NB)
+            act(file)
+
+    os.chdir(tempfile.mkdtemp(dir=directory))
+    yield "create a file of 14 KiB under flock", growth.each(lambda name: use(name, "w+b", fcntl.LOCK_EX, lambda file: file.write(bytes(14 << 10))), growth.names(300))
+    place = os.getcwd()
+    os.chdir("/")
+    cool(place)
+    os.chdir(place)
+    for row in ("read it under a shared one, client cold", "the same again"):
+        yield row, growth.each(lambda name: use(name, "rb", fcntl.LOCK_SH, lambda file: file.read()), os.listdir())
+    yield "open a lock file, lock, unlock, close", growth.each(lambda name: use(name, "w+b", fcntl.LOCK_EX, lambda file: fcntl.flock(file, fcntl.LOCK_UN)), ["lock"] * 300)
+    shutil.rmtree(place)
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -1050,7 +1069,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
-    "buckets": buckets, "many-buckets": many_buckets, "office": office}
+    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -108,7 +108,7 @@ impl Export {
         let flags = flags - OpenFlags::DONE_AT_FIRST;
         let admission = Admission { file, access, flags, uid: caller.uid, holder: tenant.holder };
         let proof = admission.prove(&self.tree.seal);
-        let again = Open { file: file.clone(), open, access, flags, proof };
+        let again = Open { proof, ..Open::new(file.clone(), open, access, flags) };
         let opened = self.open_kept(caller, &again, opens)?;
         // After that: what is written from now on its version tells.
         if let Some(contents) = &create.contents {

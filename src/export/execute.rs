@@ -225,7 +225,12 @@ impl Export {
         open: &Open,
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
-        keep(opens, open.open, past_leases(|| self.open_file(caller, open, opens.tenant()))?)
+        let file = past_leases(|| self.open_file(caller, open, opens.tenant()))?;
+        // Before the session has it: a request that comes again is told for good whether it is locked.
+        if let Some(lock) = open.locking() {
+            let _ = file.set_lock(&lock, caller.pid); // the answer says so
+        }
+        keep(opens, open.open, file)
     }
 
     fn create_kept(
@@ -235,8 +240,14 @@ impl Export {
         opens: &dyn Opens,
     ) -> Result<Opened, Errno> {
         let (file, entry) = past_leases(|| self.create(caller, create, opens.tenant()))?;
-        let opened =
-            Opened { entry, proof: file.proof(), data: Bytes::new(), closed: false, filled: false };
+        let opened = Opened {
+            entry,
+            proof: file.proof(),
+            data: Bytes::new(),
+            closed: false,
+            filled: false,
+            locked: false,
+        };
         opens.keep(create.open, file)?;
         Ok(opened)
     }

@@ -224,6 +224,7 @@ impl OpenFile {
             data: Bytes::new(),
             closed: false,
             filled: false,
+            locked: self.0.flocked.lock().is_some(),
         })
     }
 

@@ -166,7 +166,7 @@ mod tests {
             let file = export.call(&Caller::root(), lookup, &old).unwrap().file;
             for opens in [&old, &new] {
                 let (file, access, flags) = (file.clone(), Access::ReadWrite, OpenFlags::empty());
-                let open = op::Open { file, open: OPEN, access, flags, proof: None };
+                let open = op::Open::new(file, OPEN, access, flags);
                 export.call(&Caller::root(), open, opens).unwrap();
             }
             Self { dir, export, old, new }

@@ -68,13 +68,8 @@ fn a_file_is_made_written_listed_and_read() {
     let sub = MakeDir { parent: root.file.clone(), name: name("sub"), mode: 0o755 };
     export.call(&caller, sub, opens).unwrap();
     let open = OpenId::FIRST.next();
-    let open_root = crate::types::op::Open {
-        file: root.file.clone(),
-        open,
-        access: Access::Read,
-        flags: OpenFlags::empty(),
-        proof: None,
-    };
+    let open_root =
+        crate::types::op::Open::new(root.file.clone(), open, Access::Read, OpenFlags::empty());
     export.call(&caller, open_root, opens).unwrap();
     let list =
         ReadDir { directory: Directory::Open(open), cookie: 0, limit: 100, attributes: true };
@@ -155,7 +150,7 @@ fn who_else_has_a_file_open_is_told_by_the_counts_of_the_kernel() {
     assert_eq!(seen(1), LocalUse::None);
     let read = |open| {
         let (file, access) = (file.clone(), Access::Read);
-        export.call(&caller, op::Open { file, open, access, flags, proof: None }, opens).unwrap();
+        export.call(&caller, op::Open::new(file, open, access, flags), opens).unwrap();
     };
     let (second, third) = (open.next(), open.next().next());
     read(second);
@@ -178,7 +173,7 @@ fn a_peer_that_does_not_wait_is_not_told_of_a_lease() {
     let found = export.call(&caller, Lookup { parent, name: name("a"), keep: false }, opens);
     let (file, open) = (found.unwrap().file, OpenId::FIRST);
     let (access, flags) = (Access::Read, OpenFlags::NONBLOCK);
-    let read = op::Open { file, open, access, flags, proof: None };
+    let read = op::Open::new(file, open, access, flags);
     export.call(&caller, read.clone(), opens).unwrap();
     let (sender, receiver) = std::sync::mpsc::channel();
     export.on_writers(Duration::ZERO, Box::new(move |_| sender.send(()).unwrap_or_default()));
@@ -202,7 +197,7 @@ fn who_waits_to_write_a_leased_file_is_told_of() {
         export.call(&caller, Lookup { parent, name: name("a"), keep: false }, opens).unwrap();
     let (file, open) = (found.file, OpenId::FIRST);
     let (access, flags) = (Access::Read, OpenFlags::empty());
-    let read = op::Open { file: file.clone(), open, access, flags, proof: None };
+    let read = op::Open::new(file.clone(), open, access, flags);
     export.call(&caller, read.clone(), opens).unwrap();
     let opened = opens.find(open).unwrap();
     assert!(export.lease_for_reading(&opened).is_none(), "nobody would be told");
@@ -250,7 +245,7 @@ fn leases_never_take_the_descriptors_that_opens_need() {
         std::fs::write(dir.path().join(&called), b"text").unwrap();
         let lookup = Lookup { parent: parent.clone(), name: name(&called), keep: false };
         let file = export.call(&caller, lookup, opens).unwrap().file;
-        export.call(&caller, op::Open { file, open, access, flags, proof: None }, opens).unwrap();
+        export.call(&caller, op::Open::new(file, open, access, flags), opens).unwrap();
         leases.extend(export.lease_for_reading(&opens.find(open).unwrap()));
         export.call(&caller, op::Release { open }, opens).unwrap();
     }
@@ -268,7 +263,7 @@ fn a_lock_ends_with_its_open_though_the_file_is_leased() {
     let file =
         export.call(&caller, Lookup { parent, name: name("a"), keep: false }, opens).unwrap().file;
     let (open, access, flags) = (OpenId::FIRST, Access::Read, OpenFlags::empty());
-    export.call(&caller, op::Open { file, open, access, flags, proof: None }, opens).unwrap();
+    export.call(&caller, op::Open::new(file, open, access, flags), opens).unwrap();
     export.on_writers(Duration::ZERO, Box::new(|_| ()));
     let (lease, _) = export.lease_for_reading(&opens.find(open).unwrap()).unwrap();
     let lock = op::SetLock {
@@ -296,7 +291,7 @@ fn what_was_looked_up_to_be_kept_can_be_opened_when_it_is_gone() {
     let path = dir.path().join("a");
     let open = |file: &FileId| {
         let (file, access, flags) = (file.clone(), Access::Read, OpenFlags::empty());
-        let open = op::Open { file, open: OpenId::FIRST, access, flags, proof: None };
+        let open = op::Open::new(file, OpenId::FIRST, access, flags);
         export.call(&caller, open, opens)
     };
     std::fs::write(&path, "kept").unwrap();

@@ -90,7 +90,7 @@ impl HeldLocks {
     }
 
     /// That of flock(2).
-    pub(crate) const fn flock(&self) -> Option<Held> {
+    pub const fn flock(&self) -> Option<Held> {
         self.flock
     }
 

@@ -56,6 +56,15 @@ pub struct Taking {
     pub reads_on: bool,
 }
 
+/// A shared lock of flock(2) that comes with the opening of its file, as by O_SHLOCK of the BSDs: who takes it (see [`Taking`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenLock {
+    /// The process.
+    pub pid: u32,
+    /// Its pid namespace.
+    pub namespace: u64,
+}
+
 /// Names locks that are parked while their processes move; chosen by the home of the job, and not to be guessed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ParkingToken(pub [u8; 16]);

@@ -13,7 +13,9 @@ use bytes::Bytes;
 
 pub use super::data::{Accessed, Contents, Directory, Piece, ReadData, Written};
 pub use super::listing::{DirEntry, Listing};
-pub use super::lock::{HeldLock, LockFamily, LockHolder, LockKind, LockRange, TakenLock, Taking};
+pub use super::lock::{
+    HeldLock, LockFamily, LockHolder, LockKind, LockRange, OpenLock, TakenLock, Taking,
+};
 use super::{
     Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, LockOwner,
     OpenFlags, OpenId, OpenProof, RenameFlags, SeekWhence, SetAttr, SetXattrMode, StatFs,
@@ -67,6 +69,8 @@ pub struct Opened {
     pub closed: bool,
     /// The [`Contents`] that came with its creation are in it.
     pub filled: bool,
+    /// It holds the [`OpenLock`] that came with its opening.
+    pub locked: bool,
 }
 
 /// What a device node that is created stands for: (major, minor).
@@ -290,6 +294,8 @@ operations! {
         /// Shows that it was open before, in the same way and for the same caller: it is opened again
         /// whatever its permissions are now. One that shows something else is worth nothing.
         proof: Option<OpenProof>,
+        /// Is taken with it, if that can be done at once.
+        lock: Option<OpenLock>,
     } -> Opened(Opened);
 
     /// Makes (or finds, without EXCLUSIVE) a regular file and opens it, as one step. Class: write on
@@ -531,6 +537,31 @@ impl Operation {
 impl ReadDir {
     /// Most entries of one listing.
     pub const MAX_ENTRIES: u32 = 4_096;
+}
+
+// === impl Open ===
+
+impl Open {
+    /// A first opening, with which nothing else is to be done.
+    pub const fn new(file: FileId, open: OpenId, access: Access, flags: OpenFlags) -> Self {
+        Self { file, open, access, flags, proof: None, lock: None }
+    }
+
+    /// The lock that comes with it, as a request of its own.
+    pub fn locking(&self) -> Option<SetLock> {
+        let OpenLock { pid, namespace } = self.lock?;
+        let taking = Taking { pid, namespace, by: LockHolder::Description, ..Taking::default() };
+        let (family, kind, range) = (LockFamily::Flock, LockKind::Shared, LockRange::ALL);
+        Some(SetLock {
+            open: self.open,
+            owner: LockOwner(0),
+            family,
+            kind,
+            range,
+            wait: false,
+            taking,
+        })
+    }
 }
 
 // === impl Write ===

@@ -111,6 +111,7 @@ impl From<Operation> for Body {
                 access: value::encode_access(o.access),
                 flags: o.flags.bits(),
                 proof: value::encode_proof(o.proof),
+                lock: o.lock.map(|op::OpenLock { pid, namespace }| v1::OpenLock { pid, namespace }),
             }),
             Operation::Create(o) => Self::Create(v1::Create {
                 parent: raw_file(&o.parent),
@@ -314,6 +315,7 @@ impl TryFrom<Body> for Operation {
                 access: value::decode_access("open.access", o.access)?,
                 flags: field::flags("open.flags", o.flags)?,
                 proof: field::proof("open.proof", &o.proof)?,
+                lock: o.lock.map(|v1::OpenLock { pid, namespace }| op::OpenLock { pid, namespace }),
             }
             .into(),
             Body::Create(o) => decode_create(o)?.into(),

@@ -254,6 +254,7 @@ impl From<Opened> for v1::Opened {
             data: opened.data,
             closed: opened.closed,
             filled: opened.filled,
+            locked: opened.locked,
         }
     }
 }
@@ -269,6 +270,7 @@ impl TryFrom<v1::Opened> for Opened {
             data: opened.data,
             closed: opened.closed,
             filled: opened.filled,
+            locked: opened.locked,
         })
     }
 }

@@ -128,3 +128,25 @@ fn flock_of_a_program_of_32_bits_meets_that_of_others() {
         assert_eq!(said, "11\n0", "EWOULDBLOCK, unless it is free");
     }
 }
+
+/// Neither is taken by a message of its own: the first by who is alone with the file, the second with the opening.
+#[test]
+fn locks_of_flock_are_listed_and_held_on_over_a_restart_of_their_home() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.run("echo text >/data/f");
+    for program in [
+        "os.stat('f'); f = open('f'); flock(f, LOCK_SH); open('/tmp/pid', 'w').write(str(os.getpid())); pause()",
+        "f = open('f', 'r+'); flock(f, LOCK_EX); open('/tmp/pid', 'w').write(str(os.getpid())); pause()",
+    ] {
+        n1.run_paused(&format!("{BEGIN}{program}"), &[], || {
+            n2.kill_daemon();
+            n2.start();
+            eventually("it is held again", LONG, || locks_at(n2, "FLOCK") == 1);
+            n2.refused("flock -n /data/f true");
+            let (listed, pid) = (n2.run("mfs locks --json"), n1.run("cat /tmp/pid"));
+            assert!(listed.replace(' ', "").contains(&format!("\"pid\":{pid}")), "{listed}");
+        });
+        n2.run("flock -w 30 /data/f true");
+    }
+}

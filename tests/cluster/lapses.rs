@@ -64,6 +64,34 @@ print(count == [os.stat('log').st_size, 'ended'])";
     assert_eq!(n1.run("cat /data/same /data/changed"), "1\n7");
 }
 
+/// Nobody else has the files open, so their home knows of no lock. It lets others in when the lease is over, before the session is.
+#[test]
+fn so_it_is_with_the_locks_of_who_was_alone() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").keeping().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program = "import fcntl, os
+os.chdir('/mfs/n1/data')
+changes = {'write': lambda fd: (os.pwrite(fd, b'1', 0), os.fsync(fd)), 'cut': lambda fd: os.ftruncate(fd, 1)}
+files = {}
+for name in (f'{fate}.{lock}.{change}' for fate in ('changed', 'same') for lock in ('flock', 'lockf') for change in changes):
+    fd = files[name] = os.open(name, os.O_RDWR | os.O_CREAT)
+    os.write(fd, b'0\\n'); os.fsync(fd); getattr(fcntl, name.split('.')[1])(fd, fcntl.LOCK_EX)
+print('begun', flush=True); input()
+for name, fd in files.items():
+    try: changes[name.split('.')[2]](fd); print(0, end='')
+    except OSError as error: print(error.errno, end='')";
+    let said = n2.run_paused(program, &[], || {
+        assert_eq!(n2.sent("SetLock"), 0);
+        n2.partition();
+        n1.run(
+            "cd /data && for f in changed.*; do flock -n $f sh -c \"echo 77 >$f\" || exit; done",
+        );
+        n2.heal();
+    });
+    assert_eq!(said, "55550000");
+    assert_eq!(n1.run("cd /data && cat changed.* | uniq"), "77");
+}
+
 /// What is kept back for a node that stands still is no reason to keep back more.
 #[test]
 fn a_silent_node_keeps_no_writes_from_another() {

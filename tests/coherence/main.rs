@@ -21,6 +21,7 @@ mod chores;
 mod cuts;
 mod data;
 mod directories;
+mod flocks;
 mod growth;
 mod hand;
 mod kept;
@@ -87,6 +88,7 @@ const ALL: &[(&str, &[Case])] = &[
     ("trees", trees::CASES),
     ("turns", turns::CASES),
     ("updates", updates::CASES),
+    ("flocks", flocks::CASES),
     ("users", users::CASES),
     ("repeats", repeats::CASES),
     ("rivals", rivals::CASES),
@@ -112,6 +114,7 @@ fn main() -> ExitCode {
             "chores"
                 | "cuts"
                 | "updates"
+                | "flocks"
                 | "growth"
                 | "messages"
                 | "sweeps"

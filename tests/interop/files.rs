@@ -67,7 +67,7 @@ async fn a_file_is_made_written_read_listed_and_removed() {
         open: 2,
         access: v1::Access::Read as i32,
         flags: 0,
-        proof: bytes::Bytes::new(),
+        ..v1::Open::default()
     });
     assert!(matches!(stream.call(open, false).await, Answer::Opened(_)));
     let list = Ask::ReadDir(v1::ReadDir {

@@ -244,7 +244,7 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
             let mut flags = OpenFlags::empty();
             flags.set(OpenFlags::TRUNCATE, *truncate);
             let (file, open) = (file(at)?, open_id(*slot as u64));
-            let open = Open { file, open, access: *access, flags, proof: None };
+            let open = Open::new(file, open, *access, flags);
             // A new open, not the repetition of the one that is in the slot.
             let old = mfs::export::Opens::find(&lab.opens, open.open);
             lab.call(caller, Release { open: open.open })?;
@@ -295,8 +295,7 @@ fn through_export(lab: &Lab, caller: &Caller, op: &Op) -> Result {
 fn list(lab: &Lab, caller: &Caller, directory: &mfs::types::FileId) -> Result {
     let open = open_id(1 << 40);
     let (access, flags) = (Access::Read, OpenFlags::empty());
-    let opened =
-        lab.call(caller, Open { file: directory.clone(), open, access, flags, proof: None });
+    let opened = lab.call(caller, Open::new(directory.clone(), open, access, flags));
     // open(2) with O_DIRECTORY says it before it asks for rights.
     let kind = lab.attr(directory)?.kind;
     if kind != FileKind::Directory {

@@ -118,7 +118,7 @@ fn a_file_is_opened_at_once_for_who_may_read_it_and_for_nothing_else() {
     mkfifoat(CWD, lab.path("fifo"), Mode::RUSR).unwrap();
     let open = |uid, child: &str, access, flags| {
         let file = lab.walk(child).unwrap().file;
-        let open = Open { file, open: open_id(1), access, flags, proof: None };
+        let open = Open::new(file, open_id(1), access, flags);
         let opened = lab.export.open_at_once(&Caller::user(uid, uid, &[]), &open, &lab.opens);
         assert_eq!(opened, lab.opens.find(open_id(1)).is_some());
         lab.opens.forget(open_id(1));

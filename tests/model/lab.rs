@@ -134,7 +134,7 @@ impl Lab {
         access: Access,
         flags: OpenFlags,
     ) -> Result<Attr, Errno> {
-        let open = Open { file: file.clone(), open: open_id(id), access, flags, proof: None };
+        let open = Open::new(file.clone(), open_id(id), access, flags);
         Ok(self.call(caller, open)?.entry.attr)
     }
 

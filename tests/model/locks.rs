@@ -23,7 +23,7 @@ impl<'a> Session<'a> {
 
     fn open(&self, id: u64, file: &FileId, access: Access) {
         let (file, open, flags) = (file.clone(), open_id(id), OpenFlags::empty());
-        let open = Open { file, open, access, flags, proof: None };
+        let open = Open::new(file, open, access, flags);
         self.lab.export.call(&Caller::root(), open, &self.opens).unwrap();
     }
 

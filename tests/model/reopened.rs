@@ -40,11 +40,8 @@ fn made_read_only(lab: &Lab) -> (Opened, Open) {
     };
     let opened = lab.call(&user(1001), create).unwrap();
     let again = Open {
-        file: opened.entry.file.clone(),
-        open: open_id(1),
-        access: Access::Write,
-        flags: OpenFlags::APPEND,
         proof: opened.proof.clone(),
+        ..Open::new(opened.entry.file.clone(), open_id(1), Access::Write, OpenFlags::APPEND)
     };
     (opened, again)
 }
@@ -72,7 +69,7 @@ fn a_program_that_runs_is_opened_again() {
     let file = lab.walk("p").unwrap().file;
     lab.set(&Caller::root(), &file, mode(0o111)).unwrap();
     let flags = OpenFlags::EXECUTE;
-    let first = Open { file, open: open_id(1), access: Access::Read, flags, proof: None };
+    let first = Open::new(file, open_id(1), Access::Read, flags);
     let opened = lab.call(&user(1001), first.clone()).unwrap();
     lab.set(&Caller::root(), &first.file, mode(0)).unwrap();
     let restarted = Restarted::of(&lab);
@@ -88,9 +85,9 @@ fn a_program_that_runs_is_not_written_and_what_is_written_does_not_run() {
     let file = lab.walk("p").unwrap().file;
     lab.set(&Caller::root(), &file, mode(0o777)).unwrap();
     let (access, flags) = (Access::Read, OpenFlags::EXECUTE);
-    let run = Open { file: file.clone(), open: open_id(1), access, flags, proof: None };
+    let run = Open::new(file.clone(), open_id(1), access, flags);
     let (access, flags) = (Access::Write, OpenFlags::TRUNCATE);
-    let write = Open { file, open: open_id(2), access, flags, proof: None };
+    let write = Open::new(file, open_id(2), access, flags);
     let opened = lab.call(&user(1001), run.clone()).unwrap();
     assert_eq!(lab.call(&user(1002), write.clone()), Err(Errno::TxtBsy));
     assert_eq!(std::fs::read(lab.path("p")).unwrap(), b"#!/bin/true", "it was not emptied");
@@ -115,7 +112,7 @@ fn what_a_local_process_writes_does_not_run() {
     let file = lab.walk("p").unwrap().file;
     lab.set(&Caller::root(), &file, mode(0o755)).unwrap();
     let (access, flags) = (Access::Read, OpenFlags::EXECUTE);
-    let run = Open { file, open: open_id(1), access, flags, proof: None };
+    let run = Open::new(file, open_id(1), access, flags);
     let local = std::fs::File::options().write(true).open(lab.path("p")).unwrap();
     assert_eq!(lab.call(&user(1001), run.clone()), Err(Errno::TxtBsy));
     drop(local);

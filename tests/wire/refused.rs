@@ -49,7 +49,7 @@ fn open() -> v1::Open {
         open: 1,
         access: v1::Access::Read as i32,
         flags: 0,
-        proof: bytes::Bytes::new(),
+        ..v1::Open::default()
     }
 }
 

@@ -149,6 +149,9 @@ impl MountedFs {
             };
         }
         self.settle_closed(request.asker, key).await?;
+        if let Some(open) = given.filter(|_| change.set.size.is_some()) {
+            self.confirm_locks(request.asker, open).await?;
+        }
         let before = self.cache.node(key.0).attr_if_held(since_boot(), key.1).map(|attr| attr.size);
         let own = self.change(place.node, place.home);
         let file = (place.node, &change.file);

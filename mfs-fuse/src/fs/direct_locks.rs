@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// [`Self::set_lock`] of a range of an own file that nobody has claimed, if it is granted; does not wait. `false`: it takes the
+    /// [`Self::set_lock`] of an own file that nobody has claimed, if it is granted; does not wait. `false`: it takes the
     /// usual way.
     pub fn lock_own_at_once(
         &self,
@@ -43,20 +43,23 @@ impl MountedFs {
         }
         let (family, by) = open.locks_by(asker, owner);
         let owner = open.owner(fh, owner, by);
-        let is_at_server =
-            local.opens.find(number).is_none_or(|it| local.locks.has_owner(it.file(), owner));
-        if family != LockFamily::Range || is_at_server || asker.is_apart() {
-            return false;
-        }
         let taking = asker.taking(pid, by);
         let set = SetLock { open: number, owner, family, kind, range, wait: false, taking };
-        self.handles.locks(open.ino, owner);
-        let is_done = local.export().lock_at_once(open.caller(), &set, &*local.opens);
-        self.handles.has_locked(
-            open.ino,
-            owner,
-            is_done.then_some(Held { owner, family, kind, range, taking }),
-        );
+        let is_at_server =
+            local.opens.find(number).is_none_or(|it| local.locks.has_like(it.file(), &set));
+        if is_at_server || asker.is_apart() {
+            return false;
+        }
+        let lock = || local.export().lock_at_once(open.caller(), &set, &*local.opens);
+        let is_done = match family {
+            LockFamily::Flock => lock(),
+            LockFamily::Range => {
+                self.handles.locks(open.ino, owner);
+                let granted = lock().then_some(Held { owner, family, kind, range, taking });
+                self.handles.has_locked(open.ino, owner, granted);
+                granted.is_some()
+            }
+        };
         if !is_done {
             return false;
         }

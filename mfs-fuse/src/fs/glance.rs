@@ -101,11 +101,7 @@ impl MountedFs {
         let is_plain = known.is_none_or(|attr| is_allowed(&attr, asker, false));
         let caller = if is_plain { plain_caller(asker) } else { asker.caller() };
         let open = local.new_open();
-        local.open_at_once(
-            &caller,
-            &op::Open { file: file.clone(), open, access, flags, proof: None },
-            home,
-        )?;
+        local.open_at_once(&caller, &op::Open::new(file.clone(), open, access, flags), home)?;
         self.has_opened(asker);
         let place = Place { node, file, home, backing: Backing::Local(local), is_root: false };
         Some(self.opened(caller, (ino, FileKind::Regular), place, open, (access, flags)))

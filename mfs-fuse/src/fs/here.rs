@@ -204,8 +204,8 @@ impl MountedFs {
         let handle = self.handles.find(fh)?;
         let open = handle.as_open()?;
         let (pages, key) = (&self.cache.pages, (open.node, open.home));
-        // Its home tells how long a file is to those alone who read pages of it there.
-        if open.access.writes() || (open.is_at_home() && !pages.is_leased(key)) {
+        // Its home tells how long a file is to those alone who read pages of it there, or have opened it here first.
+        if open.access.writes() || (open.home_open().is_some() && !pages.is_leased(key)) {
             return None;
         }
         data()?;

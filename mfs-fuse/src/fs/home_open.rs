@@ -46,11 +46,8 @@ impl HomeOpen {
         let (op::Opened { entry, proof, .. }, flags) = (opened, flags - OpenFlags::DONE_AT_FIRST);
         let is_plain = entry.attr.kind == FileKind::Regular && access.writes() && flags.is_empty();
         let again = || op::Open {
-            file: entry.file.clone(),
-            open: number,
-            access,
-            flags,
             proof: proof.clone(),
+            ..op::Open::new(entry.file.clone(), number, access, flags)
         };
         Self::new(number, (is_plain && proof.is_some()).then(again))
     }
@@ -182,7 +179,7 @@ mod tests {
     fn opened() -> HomeOpen {
         let file = FileId::from_bytes(Bytes::from_static(b"file")).unwrap();
         let (open, access, flags) = (OpenId::FIRST, Access::Write, OpenFlags::empty());
-        HomeOpen::new(open, Some(op::Open { file, open, access, flags, proof: None }))
+        HomeOpen::new(open, Some(op::Open::new(file, open, access, flags)))
     }
 
     #[test]

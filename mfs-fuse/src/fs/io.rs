@@ -70,7 +70,7 @@ impl MountedFs {
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::IsDir).await?;
         let open = place.backing.new_open();
-        let call = op::Open { file: place.file.clone(), open, access, flags, proof: None };
+        let call = op::Open::new(place.file.clone(), open, access, flags);
         if access.writes() || flags.contains(OpenFlags::TRUNCATE) {
             return self.open_to_write(request, ino, place, call).await;
         }
@@ -409,6 +409,7 @@ impl MountedFs {
         open.demote_to(asker);
         self.settle_backlog(asker, open).await?;
         self.follow_given_up(asker, (open.node, open.home)).await?;
+        self.confirm_locks(asker, open).await?;
         let call = op::Fallocate { open: open.bring_home(asker).await?, mode, offset, length };
         self.change_data(open, asker, call).await?;
         self.sync_as_opened(asker, fh, open).await
@@ -452,6 +453,7 @@ impl MountedFs {
             self.settle_backlog(asker, open).await?;
         }
         self.follow_given_up(asker, key).await?;
+        self.confirm_locks(asker, to).await?;
         let call = op::CopyRange {
             source: from.bring_home(asker).await?,
             source_offset,

@@ -478,7 +478,7 @@ impl Local {
             Err(_) => return answer.map(Outcome::Opened),
         };
         let flags = flags - OpenFlags::DONE_AT_FIRST;
-        let again = op::Open { file, open, access, flags, proof: None };
+        let again = op::Open::new(file, open, access, flags);
         let mut opened = self.execute(origin.caller, Operation::Open(again.clone())).await;
         if opened == Err(Errno::Access) {
             // A file may be made read-only and yet be open for writing: mfsd has let the caller do so.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
-use mfs::types::op::{self, HeldLock, LockFamily, LockHolder, LockKind, LockRange};
+use mfs::types::op::{
+    self, HeldLock, LockFamily, LockHolder, LockKind, LockRange, OpenLock, Taking,
+};
 use mfs::types::{Errno, Held, InodeNo, LockOwner};
 
 use super::MountedFs;
@@ -65,14 +67,19 @@ impl MountedFs {
         let (family, by) = open.locks_by(asker, owner);
         let (owner, taking) = (open.owner(fh, owner, by), asker.taking(pid, by));
         let lock = Held { owner, family, kind, range, taking };
-        if family == LockFamily::Flock {
-            return self.set_lock_there(asker, open, lock, wait).await;
+        if family == LockFamily::Range || open.writes_behind {
+            Self::know_job(open, asker);
         }
-        Self::know_job(open, asker);
-        let key = (open.node, open.home);
-        if self.lock_here(&handle, lock) || self.hold_over(&handle, lock) {
+        if self.lock_here(&handle, lock) {
             return Ok(());
         }
+        if family == LockFamily::Flock {
+            return self.flock_there(asker, open, lock, wait).await;
+        }
+        if self.hold_over(&handle, lock) {
+            return Ok(());
+        }
+        let key = (open.node, open.home);
         self.handles.locks(open.ino, owner);
         let done = async {
             let whose = (kind != LockKind::Exclusive).then_some(owner);
@@ -112,6 +119,24 @@ impl MountedFs {
             self.conflicts.owe(key, self.handles.writers_of(open.node, open.home), Errno::Io);
         }
         self.lock_waiters.wake(ino);
+    }
+
+    /// HDF5 and its like lock each file that they read as soon as they have opened it: that goes with the opening.
+    async fn flock_there(
+        self: &Arc<Self>,
+        asker: Asker,
+        open: &OpenFile,
+        lock: Held,
+        wait: bool,
+    ) -> Result<(), Errno> {
+        self.bring_flock_home(asker, open).await?;
+        let Taking { pid, namespace, .. } = lock.taking;
+        if lock.kind == LockKind::Shared
+            && open.bring_home_locked(asker, OpenLock { pid, namespace }).await?
+        {
+            return self.settle_pages(asker, open).await;
+        }
+        self.set_lock_there(asker, open, lock, wait).await
     }
 
     async fn set_lock_there(

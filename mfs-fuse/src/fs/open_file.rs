@@ -7,11 +7,11 @@
 //! time.
 
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use bytes::Bytes;
 use mfs::sync::Mutex;
-use mfs::types::op::{LockFamily, LockHolder};
+use mfs::types::op::{LockFamily, LockHolder, OpenLock};
 use mfs::types::{
     Access, Attr, Caller, Capabilities, DataVersion, Errno, FileId, FileKind, InodeNo, LockOwner,
     NodeId, OpenFlags, OpenId, Timestamp, op,
@@ -68,6 +68,8 @@ pub struct OpenFile {
     pub unleased_reads: Option<AtomicU32>,
     /// Held while the mount has the file open itself, to read beside a mapping of this.
     pub beside: tokio::sync::Mutex<()>,
+    /// Its home may have been asked for a lock of flock(2) through it, and decides all later ones (`write_behind::locks`).
+    pub(super) flocks_at_home: AtomicBool,
     /// The times of the file when it was read last and that could have changed the first of them: of the last access,
     /// of data and of attributes.
     read_at: Mutex<Option<[Timestamp; 3]>>,
@@ -156,7 +158,7 @@ impl OpenedHere {
             Some(Proven { flags: first, proof, .. }) => (flags | *first, Some(proof.clone())),
             None => (flags, None),
         };
-        op::Open { file: self.file.clone(), open, access: Access::Read, flags, proof }
+        op::Open { proof, ..op::Open::new(self.file.clone(), open, Access::Read, flags) }
     }
 }
 
@@ -190,6 +192,7 @@ impl OpenFile {
             writes_behind: false,
             unleased_reads: None,
             beside: tokio::sync::Mutex::default(),
+            flocks_at_home: AtomicBool::new(false),
             read_at,
             described,
             locker: Mutex::default(),
@@ -307,18 +310,46 @@ impl OpenFile {
 
     /// The same for who has looked whether it can be used still, or need not.
     pub(super) async fn tell_home(&self, asker: Asker, need: Need) -> Result<OpenId, Errno> {
-        let here = match &self.opener {
-            Opener::AtHome(_, home) => return Ok(home.number()),
-            Opener::Here(here) => here,
+        match &self.opener {
+            Opener::AtHome(_, home) => Ok(home.number()),
+            Opener::Here(here) => Ok(self.tell(here, asker, need, None).await?.0),
+        }
+    }
+
+    /// Tells another node of an open that it does not know, together with its first lock. Whether it has that now.
+    ///
+    /// # Errors
+    /// Those of [`Self::bring_home`].
+    pub(super) async fn bring_home_locked(
+        &self,
+        asker: Asker,
+        lock: OpenLock,
+    ) -> Result<bool, Errno> {
+        let (Opener::Here(here), Backing::Remote(_)) = (&self.opener, &self.backing) else {
+            return Ok(false);
         };
+        self.check()?;
+        Ok(self.tell(here, asker, Need::Own, Some(lock)).await?.1)
+    }
+
+    /// By which number its home knows it, and whether that has just taken the lock.
+    async fn tell(
+        &self,
+        here: &OpenedHere,
+        asker: Asker,
+        need: Need,
+        lock: Option<OpenLock>,
+    ) -> Result<(OpenId, bool), Errno> {
+        let mut is_locked = false;
         let telling = here.untold.tell(need, async || {
             let number = self.backing.new_open();
-            self.backing.call(&self.origin(asker), here.telling(number)).await?;
+            let call = op::Open { lock, ..here.telling(number) };
+            is_locked = self.backing.call(&self.origin(asker), call).await?.locked;
             Ok(number)
         });
         match telling.await {
             Err(Errno::Stale) if here.is_directory() => Err(Errno::NoEnt),
-            told => told,
+            told => Ok((told?, is_locked)),
         }
     }
 

@@ -154,7 +154,7 @@ impl MountedFs {
         let Some(Subject::File { file, .. }) = self.inodes.find(open.ino) else { return };
         let (origin, cache) = (open.origin(asker), self.cache.node(open.node));
         let (number, flags) = (open.backing.new_open(), OpenFlags::BRIEF);
-        let call = op::Open { file, open: number, access: Access::Read, flags, proof: None };
+        let call = op::Open::new(file, number, Access::Read, flags);
         brief::open(&cache, (&open.backing, &origin), call, None).await;
     }
 }

@@ -38,6 +38,17 @@ enum Whose {
     Open,
 }
 
+// === impl Whose ===
+
+impl Whose {
+    const fn of(set: &op::SetLock) -> Self {
+        match set.family {
+            LockFamily::Flock => Self::Open,
+            LockFamily::Range => Self::Owner(set.owner),
+        }
+    }
+}
+
 // === impl Local ===
 
 impl Local {
@@ -49,8 +60,7 @@ impl Local {
         operation: Operation,
     ) -> Result<Result<Outcome, Errno>, Operation> {
         let (open, whose) = match &operation {
-            Operation::SetLock(set) if set.family == LockFamily::Flock => (set.open, Whose::Open),
-            Operation::SetLock(set) => (set.open, Whose::Owner(set.owner)),
+            Operation::SetLock(set) => (set.open, Whose::of(set)),
             Operation::GetLock(get) => (get.open, Whose::Owner(get.owner)),
             _ => return Err(operation),
         };
@@ -110,7 +120,7 @@ impl Local {
         let (open, access) = (server.new_open(), file.access());
         let flags = file.flags() - OpenFlags::DONE_AT_FIRST;
         let file = file.file().clone();
-        let again = op::Open { file, open, access, flags, proof: None };
+        let again = op::Open::new(file, open, access, flags);
         let mut opened = server.call(origin, again.clone()).await;
         if opened == Err(Errno::Access) {
             // The rights to the file have changed since he was let open it here.
@@ -138,14 +148,14 @@ impl ServerLocks {
         self.reclaims.as_ref().is_some_and(Reclaims::are_pending)
     }
 
-    /// Whether an owner may hold range locks there.
-    pub(super) fn has_owner(&self, file: &FileId, owner: LockOwner) -> bool {
-        self.inner.lock().owners.contains_key(&(file.clone(), owner))
+    /// Whether who asks for this may hold a lock of its family there.
+    pub(super) fn has_like(&self, file: &FileId, set: &op::SetLock) -> bool {
+        self.has(file, set.open, &Whose::of(set))
     }
 
     fn has(&self, file: &FileId, open: OpenId, whose: &Whose) -> bool {
         match whose {
-            Whose::Owner(owner) => self.has_owner(file, *owner),
+            Whose::Owner(owner) => self.inner.lock().owners.contains_key(&(file.clone(), *owner)),
             Whose::Open => self.inner.lock().flocked.contains(&open),
         }
     }

@@ -113,6 +113,7 @@ impl MountedFs {
     ) -> Result<u32, Errno> {
         let key = (open.node, open.home);
         self.settle_backlog(asker, open).await?;
+        self.confirm_locks(asker, open).await?;
         let number = open.bring_home(asker).await?;
         let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
         if let Some(used) = used {

@@ -420,15 +420,8 @@ mod tests {
 
     #[test]
     fn an_open_changes_if_it_truncates_or_lets_data_be_written_unseen() {
-        let open = |access, flags| {
-            Operation::from(Open {
-                file: file(b"a"),
-                open: OpenId::FIRST,
-                access,
-                flags,
-                proof: None,
-            })
-        };
+        let open =
+            |access, flags| Operation::from(Open::new(file(b"a"), OpenId::FIRST, access, flags));
         let truncating = OpenFlags::TRUNCATE;
         for (operation, local, changes, past) in [
             (open(Access::ReadWrite, OpenFlags::empty()), false, 0, false),

@@ -422,7 +422,7 @@ mod tests {
         let tree = ExportTree::new(export, Pool::new(1), 10);
         let open = |number, caller: &Caller, proof| {
             let (access, flags) = (Access::Read, OpenFlags::empty());
-            let open = Open { file: file.clone(), open: OpenId::FIRST, access, flags, proof };
+            let open = Open { proof, ..Open::new(file.clone(), OpenId::FIRST, access, flags) };
             let opens = Last { tenant: tree.tenant(peer(number)), file: Mutex::default() };
             match tree.execute(caller, open.into(), &opens)? {
                 Outcome::Opened(opened) => {

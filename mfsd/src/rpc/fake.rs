@@ -229,7 +229,7 @@ const ROOT_NUMBER: u64 = 2;
 /// As a real tree answers it: with something that is this file's.
 fn opened(entry: Entry) -> Opened {
     let proof = OpenProof::from_bytes(entry.file.as_bytes().clone());
-    Opened { entry, proof, data: Bytes::new(), closed: false, filled: false }
+    Opened { entry, proof, data: Bytes::new(), closed: false, filled: false, locked: false }
 }
 
 fn attr(file: &FakeFile) -> Attr {
@@ -366,7 +366,7 @@ impl Tree for FakeTree {
                     return Err(Errno::Access);
                 }
                 opens.keep(op.open, file)?;
-                Outcome::Opened(opened(entry))
+                Outcome::Opened(Opened { locked: op.lock.is_some(), ..opened(entry) })
             }
             Operation::GetAttr(op) => Outcome::Attr(self.entry(op.file.as_bytes(), false)?.0.attr),
             Operation::SetAttributes(op) => {

@@ -122,6 +122,9 @@ impl Opens {
         match (operation, outcome) {
             (Operation::Open(o), Outcome::Opened(opened)) if !opened.closed => {
                 self.remember(o.open, opened, caller, o.access, o.flags);
+                if let Some(lock) = o.locking().filter(|_| opened.locked) {
+                    self.note_lock(&lock);
+                }
             }
             (Operation::Create(o), Outcome::Opened(opened)) if !opened.closed => {
                 self.remember(o.open, opened, caller, o.access, o.flags);
@@ -241,7 +244,7 @@ impl Opens {
         let once = OpenFlags::DONE_AT_FIRST | OpenFlags::HINTS;
         let flags = o.flags - once;
         let (file, proof) = (o.file.clone(), o.proof.clone());
-        let again = Open { file, open, access: o.access, flags, proof };
+        let again = Open { proof, ..Open::new(file, open, o.access, flags) };
         Some((Arc::clone(&o.caller), again.into()))
     }
 

@@ -63,6 +63,7 @@ fn opened(file: FileId) -> Opened {
         data: Bytes::new(),
         closed: false,
         filled: false,
+        locked: false,
     }
 }
 

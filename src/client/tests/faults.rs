@@ -73,7 +73,7 @@ fn every_operation() -> Vec<Operation> {
             returns: false,
         }
         .into(),
-        Open { file: parent.clone(), open, access, flags, proof: None }.into(),
+        Open::new(parent.clone(), open, access, flags).into(),
         Create {
             parent: parent.clone(),
             name: name.clone(),
@@ -301,7 +301,7 @@ async fn a_call_that_is_dropped_leaves_nothing_open() {
     peers.root(node.id, &patience).await.unwrap();
     let open = peers.new_open(node.id);
     let (access, flags) = (Access::Read, OpenFlags::empty());
-    let call = Open { file: file("f"), open, access, flags, proof: None };
+    let call = Open::new(file("f"), open, access, flags);
     {
         let caller = Caller::root();
         let opening = peers.call(node.id, &caller, call, &patience);

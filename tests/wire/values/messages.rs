@@ -28,9 +28,9 @@ fn outcome() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         Just(Outcome::Done(())),
         entry().prop_map(Outcome::Entry),
-        (entry(), option::of(proof()), data(), any::<(bool, bool)>()).prop_map(
-            |(entry, proof, data, (closed, filled))| {
-                Outcome::Opened(Opened { entry, proof, data, closed, filled })
+        (entry(), option::of(proof()), data(), any::<(bool, bool, bool)>()).prop_map(
+            |(entry, proof, data, (closed, filled, locked))| {
+                Outcome::Opened(Opened { entry, proof, data, closed, filled, locked })
             },
         ),
         attr().prop_map(Outcome::Attr),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use mfs::types::op::{
     Accessed, CheckAccess, Contents, CopyRange, Create, Directory, Fallocate, Flush, GetAttr,
     GetLock, GetXattr, Link, ListXattr, LockFamily, LockHolder, Lookup, MakeDir, MakeNode,
-    MakeSymlink, NoteAccess, Open, Operation, Piece, Read, ReadDir, ReadLink, Release, RemoveDir,
-    RemoveXattr, Rename, Seek, SetAttributes, SetLock, SetXattr, StatFsOf, Sync, SyncDir, Taking,
-    Unlink, Write,
+    MakeSymlink, NoteAccess, Open, OpenLock, Operation, Piece, Read, ReadDir, ReadLink, Release,
+    RemoveDir, RemoveXattr, Rename, Seek, SetAttributes, SetLock, SetXattr, StatFsOf, Sync,
+    SyncDir, Taking, Unlink, Write,
 };
 use mfs::types::{OpenFlags, ParkingToken, SeekWhence, SetAttr, SetXattrMode};
 use mfs::wire::MAX_IO;
@@ -56,11 +56,11 @@ fn namespace() -> impl Strategy<Value = Operation> {
                 Rename { parent, name, new_parent, new_name, flags, known, returns }.into()
             }
         ),
-        (file(), open(), access(), open_flags(), option::of(proof())).prop_map(
-            |(file, open, access, flags, proof)| {
-                Open { file, open, access, flags, proof }.into()
-            }
-        ),
+        (file(), open(), access(), open_flags(), option::of(proof()), any::<Option<(u32, u64)>>())
+            .prop_map(|(file, open, access, flags, proof, lock)| {
+                let lock = lock.map(|(pid, namespace)| OpenLock { pid, namespace });
+                Open { file, open, access, flags, proof, lock }.into()
+            }),
         (at(), open(), mode(), access(), open_flags(), option::of(contents())).prop_map(
             |((parent, name), open, mode, access, flags, contents)| {
                 let is_new = flags.contains(OpenFlags::EXCLUSIVE) && access.writes();

@@ -229,6 +229,7 @@ fn who_was_let_open_a_file_may_open_it_again_until_that_is_recalled() {
         data: Bytes::new(),
         closed: false,
         filled: false,
+        locked: false,
     };
     let open = |number, uid, proven, leases| {
         let opened = Opened { proof: opened(number).proof.filter(|_| proven), ..opened(number) };

@@ -145,7 +145,7 @@ impl MountedFs {
             let (open, mut flags) = (backing.new_open(), flags | OpenFlags::BRIEF);
             flags.set(OpenFlags::AHEAD, cache.has(features::ACCESSES) && is_due(&wanted.attr));
             flags.set(OpenFlags::WHOLE, is_medium(&wanted.attr) && fits_opening(&wanted.attr));
-            let call = op::Open { file, open, access: Access::Read, flags, proof: None };
+            let call = op::Open::new(file, open, Access::Read, flags);
             let by_stretches = (!fits_opening(&wanted.attr)).then_some(wanted.attr.size);
             brief::open(&cache, (backing, &origin), call, by_stretches).await;
         }

@@ -1,16 +1,21 @@
-//! Byte-range locks of the one process that locks a file which nobody else has open: they exclude nobody, so its home
+//! Locks of the one process or open that locks a file which nobody else has open: they exclude nobody, so its home
 //! need not know of them.
 //!
 //! It learns of them before anybody else may open the file there, and before another process of this node locks it. From
 //! then on locks are taken at home, until the answer to one leases the file anew.
+//!
+//! Of what the home has, ranges alone are kept track of (`lockers`). So an open that may have a lock of flock(2) there takes all later
+//! ones there.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use mfs::clock::{now, since_boot};
 use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
 use mfs::types::{Errno, Held, HeldLocks, LockOwner};
 
+use super::doubt::Doubt;
 use super::{Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::NodeCache;
 use crate::fs::handle_map::{Fh, Handle, OpenFile};
@@ -18,7 +23,7 @@ use crate::fs::home_open::HomeOpen;
 use crate::fs::lockers::MOST_RANGES;
 use crate::fs::process::Asker;
 
-/// How long a lock is tried for at its home. Only after mfsd of the home was restarted can somebody else have it.
+/// How long a lock is tried for at its home. Only after the lease was lost can somebody else have it.
 const CONTESTED: Duration = Duration::from_secs(2);
 
 /// Between two attempts.
@@ -89,7 +94,7 @@ impl WriteBehind {
         if let Some(file) = self.files.lock().get_mut(&key)
             && file.locks.as_ref().is_some_and(are_gone)
         {
-            file.locks = None;
+            (file.locks, file.doubt) = Default::default();
         }
     }
 
@@ -97,27 +102,40 @@ impl WriteBehind {
     fn take_locks(&self, key: Key, tells: impl FnOnce(&Locks)) -> Option<Locks> {
         let mut files = self.files.lock();
         let file = files.get_mut(&key)?;
-        file.locks.as_ref().inspect(|locks| tells(locks));
+        tells(file.locks.as_ref()?);
+        file.doubt.is_telling = true;
         file.locks.take()
     }
 
-    /// Its home could not be told.
-    fn keep_locks(&self, key: Key, locks: Locks) {
+    /// That is over; `left` if its home could not be told.
+    fn end_telling(&self, key: Key, left: Option<Locks>) {
         if let Some(file) = self.files.lock().get_mut(&key) {
-            file.locks = Some(locks);
+            let since = file.doubt.since.filter(|_| left.is_some());
+            file.doubt = Doubt { is_telling: false, since };
+            file.locks = left.or_else(|| file.locks.take());
         }
+    }
+
+    /// Whether the home of a file may not know of a lock of flock(2) on it.
+    pub(super) fn may_have_flock(&self, key: Key) -> bool {
+        let has_one = |locks: &Locks| locks.held.flock().is_some();
+        let files = self.files.lock();
+        files
+            .get(&key)
+            .is_some_and(|file| file.doubt.is_telling || file.locks.as_ref().is_some_and(has_one))
     }
 }
 
 // === impl MountedFs ===
 
 impl MountedFs {
-    /// Takes or releases a range lock here alone, if nobody else can want one on the file. Whether it did.
+    /// Takes or releases a lock here alone, if nobody else can want one on the file. Whether it did.
     pub(in crate::fs) fn lock_here(&self, handle: &Arc<Handle>, lock: Held) -> bool {
         let Some(open) = handle.as_open().filter(|open| locks_here(open)) else { return false };
         let cache = self.cache.node(open.node);
         let key = (open.node, open.home);
-        let there = || self.handles.only_locks(open.ino, lock.owner);
+        let is_known = || lock.family == LockFamily::Range || !open.flocks_at_home.load(SeqCst);
+        let there = || self.handles.only_locks(open.ino, lock.owner).filter(|_| is_known());
         // What its home has for the owner is more than he holds then.
         !self.held_over.has(key, None) && self.cache.behind.lock(key, handle, lock, &cache, there)
     }
@@ -143,12 +161,11 @@ impl MountedFs {
         // Who that is is looked for if its home is ever told.
         let taking = Taking { pid: asker.tid, by, ..Taking::default() };
         let lock = Held { owner, family, kind, range, taking };
-        family == LockFamily::Range
-            && if is_alone {
-                self.lock_here(&handle, lock)
-            } else {
-                self.lock_held_over(&handle, lock)
-            }
+        if is_alone {
+            self.lock_here(&handle, lock)
+        } else {
+            family == LockFamily::Range && self.lock_held_over(&handle, lock)
+        }
     }
 
     /// Tells the home of a file which locks are held on it, before it is asked about one of this kind. To be called after it was
@@ -170,11 +187,25 @@ impl MountedFs {
         unless_killed(asker, self.tell_locks(key)).await?
     }
 
+    /// The same before a lock of flock(2) is asked for there.
+    ///
+    /// # Errors
+    /// Those of [`Self::bring_locks_home`].
+    pub(in crate::fs) async fn bring_flock_home(
+        self: &Arc<Self>,
+        asker: Asker,
+        open: &OpenFile,
+    ) -> Result<(), Errno> {
+        open.flocks_at_home.store(true, SeqCst);
+        unless_killed(asker, self.tell_locks((open.node, open.home))).await?
+    }
+
     pub(super) async fn tell_locks(self: &Arc<Self>, key: Key) -> Result<(), Errno> {
         let Some(turn) = self.cache.behind.turn(key).await else { return Ok(()) };
         let note = |locks: &Locks| {
             if let Some(open) = locks.handle.as_open() {
                 self.handles.begin_telling_locks(open.ino, locks.owner);
+                open.flocks_at_home.fetch_or(locks.held.flock().is_some(), SeqCst);
             }
         };
         let Some(locks) = self.cache.behind.take_locks(key, note) else {
@@ -187,9 +218,9 @@ impl MountedFs {
         let telling = tokio::spawn(async move {
             let told = fs.lock_there(&locks).await;
             let open = locks.handle.as_open();
-            if told.is_err() && open.is_some_and(|open| fs.handles.holds(open.ino, &locks.handle)) {
-                fs.cache.behind.keep_locks(key, locks);
-            }
+            let is_left =
+                told.is_err() && open.is_some_and(|open| fs.handles.holds(open.ino, &locks.handle));
+            fs.cache.behind.end_telling(key, is_left.then_some(locks));
             drop(turn);
             fs.cache.behind.tidy(key);
             told
@@ -200,34 +231,41 @@ impl MountedFs {
     async fn lock_there(&self, locks: &Locks) -> Result<(), Errno> {
         let Some(open) = locks.handle.as_open() else { return Ok(()) };
         let contested = now() + CONTESTED;
-        let is_same =
-            |lock: &Held, other: Held| (lock.kind, lock.range) == (other.kind, other.range);
+        let is_same = |lock: &Held, other: Held| {
+            (lock.family, lock.kind, lock.range) == (other.family, other.kind, other.range)
+        };
         let mut over = locks.there.clone();
         locks.held.iter().for_each(|lock| over.cut(&lock));
         let news = locks.held.iter().filter(|lock| !locks.there.iter().any(|o| is_same(lock, o)));
         let over = over.iter().map(|lock| Held { kind: LockKind::Unlock, ..lock });
-        for lock in news.chain(over) {
-            match self.lock_range(open, lock, contested).await {
-                Ok(()) => {}
-                Err(errno @ (Errno::HostDown | Errno::TimedOut | Errno::Intr)) => {
-                    return Err(errno);
-                }
-                Err(errno) => {
-                    tracing::warn!(
-                        node = %open.node.short(),
-                        file = %open.home.get(),
-                        "a lock that a program holds was lost ({errno}): what it does with the file fails"
-                    );
-                    open.lose(Errno::Io);
-                    return Ok(());
-                }
+        let telling = async {
+            for lock in news.chain(over) {
+                self.tell_lock(open, lock, contested).await?;
+            }
+            if locks.held.is_empty() { Ok(()) } else { self.dispel_doubt(open).await }
+        };
+        match telling.await {
+            Ok(()) => {}
+            Err(errno @ (Errno::HostDown | Errno::TimedOut | Errno::Intr)) => return Err(errno),
+            Err(errno) => {
+                tracing::warn!(
+                    node = %open.node.short(),
+                    file = %open.home.get(),
+                    "a lock that a program holds was lost ({errno}): what it does with the file fails"
+                );
+                open.lose(Errno::Io);
+                return Ok(());
             }
         }
-        self.handles.has_told_locks(open.ino, locks.owner, locks.held.clone());
+        let mut ranges = locks.held.clone();
+        if let Some(flock) = ranges.flock() {
+            ranges.cut(&flock);
+        }
+        self.handles.has_told_locks(open.ino, locks.owner, ranges);
         Ok(())
     }
 
-    async fn lock_range(
+    async fn tell_lock(
         &self,
         open: &OpenFile,
         lock: Held,

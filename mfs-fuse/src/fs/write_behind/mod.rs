@@ -5,7 +5,7 @@
 //! this mount looks at the file, before the lease is returned, when there is much, or after a moment.
 //!
 //! What is set of such a file goes with that (`set`, `cutting`, `lingering`). Who reads it again or seeks its end is answered from here (`reading`, `beginnings`, `seeking`), and who
-//! locks it excludes nobody (`locks`).
+//! locks it excludes nobody (`locks`, `doubt`).
 //!
 //! What cannot be written is told by the next fsync(2) or close(2) (`conflicts`).
 //!
@@ -15,6 +15,7 @@
 mod beginnings;
 mod closing;
 mod cutting;
+mod doubt;
 mod given_up;
 mod keeping;
 mod lingering;
@@ -48,6 +49,7 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 use self::beginnings::Beginnings;
 pub use self::closing::Used;
 use self::closing::WritesOn;
+use self::doubt::Doubt;
 use self::given_up::GivenUp;
 use self::lingering::AfterClosing;
 use self::locks::Locks;
@@ -110,6 +112,7 @@ struct File {
     batch: Option<Batch>,
     /// What its home does not know to be locked.
     locks: Option<Locks>,
+    doubt: Doubt,
     /// What is in it, as far as that is known.
     seen: Option<Seen>,
     /// Its length was asked for, so that it can be.
@@ -167,8 +170,9 @@ impl WriteBehind {
         // Under the lock: a recall finds it here, or has been taken note of there.
         let now = since_boot();
         // What is left of a lost lease goes home with the version that it was written over.
-        let is_left =
-            files.get(&(home, attr.ino)).is_some_and(|file| !file.leased && file.batch.is_some());
+        let is_left = files.get(&(home, attr.ino)).is_some_and(|file| {
+            !file.leased && (file.batch.is_some() || file.doubt.since.is_some())
+        });
         if !is_left && node.holds_back(now, stamp, attr.ino) {
             let (known, turn) = (DataVersion::of(attr), Arc::default());
             let new = || File {
@@ -180,6 +184,7 @@ impl WriteBehind {
                 is_lasting: false,
                 batch: None,
                 locks: None,
+                doubt: Doubt::default(),
                 seen: None,
                 is_length_asked: false,
                 is_length_taken: false,
@@ -242,6 +247,7 @@ impl WriteBehind {
         let keys: Vec<_> = of_node
             .map(|(key, file)| {
                 (file.leased, file.seen) = (false, None);
+                file.doubt_locks();
                 *key
             })
             .collect();

@@ -155,6 +155,8 @@ impl<T: Tree> Dispatch<T> {
         if let Operation::Open(open) = &mut operation {
             self.admit_leased(session, &caller, open);
             hints = session.take_hints(open);
+            // The mounts of before have locks to take again, and may not settle before this is answered.
+            open.lock.take_if(|_| !self.settling.is_over());
         }
         let job = Job {
             dispatch: Arc::clone(self),
@@ -230,11 +232,13 @@ impl<T: Tree> Dispatch<T> {
         }
     }
 
-    /// Claims a file before it is opened to be run. The mount that writes files by itself leaves programs alone, but this one may
-    /// lose the mode by which it knows them.
-    fn claim_program(&self, operation: &Operation) -> Option<(OpenId, ClaimHold)> {
+    /// Claims a file before it is opened to be run or locked (see `locking`). The mount that writes files by itself leaves programs
+    /// alone, but this one may lose the mode by which it knows them.
+    fn claim_opened(&self, operation: &Operation) -> Option<(OpenId, ClaimHold)> {
         match operation {
-            Operation::Open(open) if open.flags.contains(OpenFlags::EXECUTE) => {
+            Operation::Open(open)
+                if open.flags.contains(OpenFlags::EXECUTE) || open.lock.is_some() =>
+            {
                 Some((open.open, self.coherence.claim(self.tree.number_of(&open.file)?)))
             }
             _ => None,
@@ -403,7 +407,7 @@ impl<T: Tree> Job<T> {
         let (dispatch, session, effects) = (&self.dispatch, &self.session, self.effects());
         let mut telling = dispatch.begin_telling(session, &effects);
         let filling = self.fill.and_then(|ino| dispatch.begin_filling(session, &effects, ino));
-        let program = dispatch.claim_program(&operation);
+        let claimed = dispatch.claim_opened(&operation);
         let mut answer = match self.attempt(operation) {
             Answered::Now(answer) => answer,
             Answered::Before(answer) => {
@@ -417,7 +421,7 @@ impl<T: Tree> Job<T> {
             return Err(kept_back);
         }
         self.note(&answer);
-        if let Some((open, claim)) = program {
+        if let Some((open, claim)) = claimed {
             session.opens.lock().claim(open, || claim);
         }
         self.put_contents(&mut answer);

@@ -230,6 +230,7 @@ impl Evidence {
                         data: Bytes::new(),
                         closed: false,
                         filled: false,
+                        locked: false,
                     }),
                     _ => Outcome::Entry(entry),
                 })

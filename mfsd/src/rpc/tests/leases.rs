@@ -2,7 +2,7 @@
 
 use mfs::lease::Touch;
 use mfs::types::op::{
-    Directory, GetAttr, GetXattr, Opened, Read, ReadDir, Release, SetAttributes, Unlink,
+    Directory, GetAttr, GetXattr, OpenLock, Opened, Read, ReadDir, Release, SetAttributes, Unlink,
 };
 use mfs::types::{InodeNo, Leases, SetAttr, XattrName};
 use mfs::wire::{Recall, ReturnLease};
@@ -367,9 +367,8 @@ async fn a_daemon_that_starts_changes_nothing_before_those_of_the_last_one_have_
     assert_eq!(mode_of(&reader.told(get(FILE)).await), 0o600);
 }
 
-/// It cannot say that it has settled before its fills are over, and they end with such a question.
-#[tokio::test]
-async fn a_mount_that_has_not_settled_is_told_what_its_open_files_are_like() {
+/// A mount that has held a lease greets the next daemon, and has not settled. The directory is that daemon's.
+async fn unsettled() -> (tempfile::TempDir, Daemon, Client) {
     let dir = tempfile::tempdir().expect("a directory");
     let ledger = || Some(dir.path().join("leases"));
     std::fs::write(dir.path().join("leases"), "").expect("it can be written");
@@ -382,7 +381,27 @@ async fn a_mount_that_has_not_settled_is_told_what_its_open_files_are_like() {
     mount.told(get(FILE)).await;
     first.service.stop();
     let second = Daemon::start_on(tree, term, Limits::default(), ledger());
-    let (mut mount, _) = second.greeted_with(settling()).await;
+    let (mount, _) = second.greeted_with(settling()).await;
+    (dir, second, mount)
+}
+
+/// Another mount may have one to take again. Nor may the opening wait: its mount settles after it.
+#[tokio::test]
+async fn no_lock_comes_with_an_opening_before_all_have_settled() {
+    let (_dir, _daemon, mut mount) = unsettled().await;
+    let locking =
+        |number| Open { lock: Some(OpenLock { pid: 1, namespace: 1 }), ..open(FILE, number) };
+    let is_locked = |answer| matches!(answer, Ok(Outcome::Opened(Opened { locked: true, .. })));
+    assert!(!is_locked(mount.call(locking(1)).await));
+    mount.send(ClientMessage::Return(ReturnLease::SETTLED));
+    mount.told(get(FILE)).await;
+    assert!(is_locked(mount.call(locking(2)).await));
+}
+
+/// It cannot say that it has settled before its fills are over, and they end with such a question.
+#[tokio::test]
+async fn a_mount_that_has_not_settled_is_told_what_its_open_files_are_like() {
+    let (_dir, _daemon, mut mount) = unsettled().await;
     mount.told(open(FILE, 1)).await;
     let look = mount.ask(get(FILE));
     let of_open = mount.ask(GetAttr { open: Some(id(1)), ..get(FILE) });

@@ -218,7 +218,7 @@ fn create(name: &'static [u8], open: u64) -> Create {
 
 fn open(name: &'static [u8], open: u64) -> Open {
     let (access, flags) = (Access::Read, OpenFlags::empty());
-    Open { file: file(name), open: id(open), access, flags, proof: None }
+    Open::new(file(name), id(open), access, flags)
 }
 
 fn write(open: u64, data: &'static [u8]) -> Write {

@@ -129,7 +129,7 @@ fn make(world: &mut World, callers: &mut Callers, step: Move) {
         Move::Open => {
             let open = callers.next_open();
             let file = file(&format!("f{open}"));
-            world.submit(Open { file, open, access: Access::ReadWrite, flags: plain, proof: None });
+            world.submit(Open::new(file, open, Access::ReadWrite, plain));
         }
         Move::Create => {
             let (open, name) = (callers.next_open(), callers.name());

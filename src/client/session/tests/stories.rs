@@ -27,7 +27,7 @@ fn make_dir(text: &str) -> MakeDir {
 fn open(number: u64, flags: OpenFlags) -> Open {
     let open = OpenId::new(number).expect("not 0");
     let file = file(&format!("f{number}"));
-    Open { file, open, access: Access::ReadWrite, flags, proof: None }
+    Open::new(file, open, Access::ReadWrite, flags)
 }
 
 pub(super) fn write(number: u64) -> Write {

@@ -1,0 +1,99 @@
+//! `Doubt`: whether locks that their home did not know (`locks`) have excluded anybody while the lease was lost.
+//!
+//! Meanwhile another may have had them, and changed the file: who has read it under his lock would write over that. So when they are taken at
+//! home it is asked whether the data is as this mount has left it, as for what was kept back. If not, they are lost.
+//!
+//! Invariant: while they are doubted no lease is taken, and nothing of the data is changed through their open.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mfs::clock::since_boot;
+use mfs::types::{DataVersion, Errno, op};
+
+use super::{File, Key, MountedFs, WriteBehind, unless_killed};
+use crate::fs::cache::NodeCache;
+use crate::fs::handle_map::OpenFile;
+use crate::fs::process::Asker;
+
+/// How often a home is asked. It cannot vouch for a file at the moment when stores into it are written back.
+const ATTEMPTS: usize = 3;
+
+/// Of the locks of one file.
+#[derive(Debug, Default)]
+pub(super) struct Doubt {
+    /// They are on their way home.
+    pub(super) is_telling: bool,
+    /// The latest version that was known when the lease was lost.
+    pub(super) since: Option<DataVersion>,
+}
+
+// === impl File ===
+
+impl File {
+    /// Its lease is lost.
+    pub(super) fn doubt_locks(&mut self) {
+        if self.locks.is_some() || self.doubt.is_telling {
+            self.doubt.since.get_or_insert(self.known);
+            (self.leased, self.seen) = (false, None);
+        }
+    }
+}
+
+// === impl WriteBehind ===
+
+impl WriteBehind {
+    /// Since which version the locks of a file are doubted. That a lease has run out is otherwise noticed with the next answer.
+    pub(super) fn doubted(&self, key: Key, cache: &NodeCache) -> Option<DataVersion> {
+        let mut files = self.files.lock();
+        let file = files.get_mut(&key)?;
+        if !cache.is_valid(since_boot()) {
+            file.doubt_locks();
+        }
+        file.doubt.since
+    }
+}
+
+// === impl MountedFs ===
+
+impl MountedFs {
+    /// To be called before a home is asked to change data through an open, which it does however late that comes. So it learns of a lock of
+    /// flock(2) first, which takes one message for the open; of ranges only if they are doubted, since that would take one for each transaction.
+    ///
+    /// # Errors
+    /// EIO if they are lost; those of [`Self::bring_locks_home`].
+    pub(in crate::fs) async fn confirm_locks(
+        self: &Arc<Self>,
+        asker: Asker,
+        open: &OpenFile,
+    ) -> Result<(), Errno> {
+        let (behind, key) = (&self.cache.behind, (open.node, open.home));
+        let is_due = || {
+            behind.doubted(key, &self.cache.node(open.node)).is_some() || behind.may_have_flock(key)
+        };
+        if open.writes_behind && is_due() {
+            unless_killed(asker, self.tell_locks(key)).await??;
+        }
+        open.check()
+    }
+
+    /// Makes sure that locks which were just taken at home have been worth something all the time.
+    ///
+    /// # Errors
+    /// ENOLCK if others have changed the file; those of writing.
+    pub(super) async fn dispel_doubt(&self, open: &OpenFile) -> Result<(), Errno> {
+        let known = self.cache.behind.doubted((open.node, open.home), &self.cache.node(open.node));
+        if known.is_none() {
+            return Ok(());
+        }
+        let nobody = Asker::on_behalf_of(open.caller());
+        let nothing =
+            op::Write { known, ..op::Write::new(open.bring_home(nobody).await?, 0, Bytes::new()) };
+        for _ in 0..ATTEMPTS {
+            if open.backing.call(&open.origin(nobody), nothing.clone()).await?.version.is_some() {
+                return Ok(());
+            }
+        }
+        Err(Errno::NoLck)
+    }
+}
