@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use mfs_tests::{Setup, eventually};
 
+use super::daemon_restart::locks_at;
+
 const LIMIT: Duration = Duration::from_secs(90);
 
 #[test]
@@ -79,7 +81,8 @@ for name in (f'{fate}.{lock}.{change}' for fate in ('changed', 'same') for lock 
 print('begun', flush=True); input()
 for name, fd in files.items():
     try: changes[name.split('.')[2]](fd); print(0, end='')
-    except OSError as error: print(error.errno, end='')";
+    except OSError as error: print(error.errno, end='')
+for name in list(files)[:4]: getattr(fcntl, name.split('.')[1])(os.open(name, os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)";
     let said = n2.run_paused(program, &[], || {
         assert_eq!(n2.sent("SetLock"), 0);
         n2.partition();
@@ -90,6 +93,34 @@ for name, fd in files.items():
     });
     assert_eq!(said, "55550000");
     assert_eq!(n1.run("cd /data && cat changed.* | uniq"), "77");
+}
+
+/// The home cannot tell at once that a new mode has left the data as it was.
+#[test]
+fn a_short_cut_takes_no_lock_from_who_is_alone_and_gives_him_none() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=2").keeping().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program = "import errno, fcntl, os, time
+os.chdir('/mfs/n1/data')
+held, released = files = [os.open(name, os.O_RDWR | os.O_CREAT) for name in ('f', 'released')]
+for fd in files: os.write(fd, b'0'); os.fsync(fd); fcntl.flock(fd, fcntl.LOCK_EX)
+def said(call, *words):
+    try: call(*words)
+    except OSError as error: return error.errno
+print('begun', flush=True)
+while said(os.statvfs, '.') != errno.EHOSTDOWN: time.sleep(0.05)
+said(fcntl.flock, released, fcntl.LOCK_UN)
+open('/tmp/released', 'w'); input()
+os.pwrite(held, b'1', 0); os.fsync(held)";
+    n2.run_paused(program, &[], || {
+        n2.partition();
+        n1.run("chmod 600 /data/f");
+        n2.run("until test -e /tmp/released; do sleep 0.05; done");
+        n2.heal();
+        eventually("it is held", LIMIT, || locks_at(n1, "FLOCK") == 1);
+        n1.run("flock -w 30 /data/released true");
+    });
+    assert_eq!(n1.run("cat /data/f"), "1");
 }
 
 /// What is kept back for a node that stands still is no reason to keep back more.

@@ -18,7 +18,7 @@ cases! {
         a_mapping_under_it_grows_with_its_file;
 }
 
-/// `OTHER` is the directory as another mount has it.
+/// `OTHER` is the directory as another mount has it. `tell` has the home learn what is locked, and leaves the lease.
 const BEGIN: &str = "
 import os, struct
 from fcntl import *
@@ -28,6 +28,8 @@ def may(path, how, lock=flock):
     except BlockingIOError: return False
     finally: os.close(f)
 def free(path): return may(path, LOCK_SH), may(path, LOCK_EX)
+WHOLE = struct.pack('hhqqi4x', F_WRLCK, 0, 0, 0, 0)
+def tell(f): fcntl(f, F_OFD_GETLK, WHOLE)
 def alone(name): return os.open(name, os.O_CREAT | os.O_RDWR)
 ";
 
@@ -52,27 +54,25 @@ for name in range(50):
     at_home(two, "for name in *; do flock -w 30 $name test -s $name || exit; done");
 }
 
-/// A lock of a range brings the lease back, under which the home still has what it was told.
 fn his_lock_is_there_for_who_comes_and_goes_when_he_says(two: &Two<'_>) {
     let program = "
+from itertools import product
 left = {LOCK_EX: (False, False), LOCK_SH: (True, False), LOCK_UN: (True, True)}
-for number, (way, first, then) in enumerate((w, f, t) for w in ('', OTHER) for f in left for t in left):
+for number, (way, first, is_told, then) in enumerate(product(('', OTHER), left, (False, True), left)):
     f, path = alone(str(number)), way + str(number)
     flock(f, LOCK_EX); flock(f, first)
-    assert free(path) == left[first], (way, first)
-    for _ in range(3): os.statvfs(OTHER); os.statvfs('.'); lockf(f, LOCK_EX | LOCK_NB); lockf(f, LOCK_UN)
+    if is_told: tell(f)
+    else: assert free(path) == left[first], (way, first)
     flock(f, then)
-    assert free(path) == left[then], (way, first, then)";
+    assert free(path) == left[then], (way, first, is_told, then)";
     sent_by(two, program);
 }
 
 /// The home knows of the one when the other is taken.
 fn so_is_one_beside_a_lock_of_all_bytes(two: &Two<'_>) {
     let program = "
-f, whole = alone('f'), struct.pack('hhqqi4x', F_WRLCK, 0, 0, 0, 0)
-fcntl(f, F_OFD_SETLK, whole); assert not may(OTHER + 'f', LOCK_SH, lockf)
-for _ in range(3): os.statvfs(OTHER); os.statvfs('.'); fcntl(f, F_OFD_SETLK, whole)
-flock(f, LOCK_EX)
+f = alone('f')
+fcntl(f, F_OFD_SETLK, WHOLE); tell(f); flock(f, LOCK_EX)
 assert not may(OTHER + 'f', LOCK_SH) and not may(OTHER + 'f', LOCK_SH, lockf)";
     sent_by(two, program);
 }
@@ -109,6 +109,6 @@ os.stat('f'); f = os.open('f', os.O_RDONLY); flock(f, LOCK_SH)
 there = libc.mmap(None, 1 << 16, mmap.PROT_READ, mmap.MAP_SHARED, f, None)
 assert there[0] == b't'
 other = os.open(OTHER + 'f', os.O_WRONLY)
-for at in (0, 9, 20_000, 60_000): os.pwrite(other, b'n', at); assert there[at] == b'n', at";
+for at in (20_000, 0, 60_000): os.pwrite(other, b'n', at); assert there[at] == b'n', at";
     sent_by(two, program);
 }

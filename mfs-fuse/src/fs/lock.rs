@@ -129,7 +129,7 @@ impl MountedFs {
         lock: Held,
         wait: bool,
     ) -> Result<(), Errno> {
-        self.bring_flock_home(asker, open).await?;
+        self.bring_flock_home(asker, open, lock).await?;
         let Taking { pid, namespace, .. } = lock.taking;
         if lock.kind == LockKind::Shared
             && open.bring_home_locked(asker, OpenLock { pid, namespace }).await?

@@ -73,6 +73,10 @@ impl<T: Tree> Dispatch<T> {
                 let Some(open) = open else { return execute(operation) };
                 let target = Target { session, ino: T::file_of(&open).1, open };
                 match write.known {
+                    Some(known) if only_asks(write) => {
+                        let vouch = |operation| Self::vouch(&target, execute(operation));
+                        self.write_back(&target, known, operation, vouch)
+                    }
                     Some(known) => self.write_back(&target, known, operation, execute),
                     None => {
                         writers.change_by(Some(&session.owner), target.ino);
@@ -325,6 +329,14 @@ impl<T: Tree> Dispatch<T> {
         self.as_own(target, || execute(operation))
     }
 
+    /// The file was found unchanged. Whatever has happened beside this daemon, who [`only_asks`] is told so by its version.
+    fn vouch(target: &Target<'_, T>, mut answer: Answer) -> Answer {
+        if let Ok(Outcome::Written(written)) = &mut answer {
+            written.version = T::version_of(&target.open).ok();
+        }
+        answer
+    }
+
     fn judge(&self, target: &Target<'_, T>, known: DataVersion) -> Judgement {
         let holds = |session: SessionId| self.coherence.may_store(session, target.ino);
         if !holds(target.session.id) {
@@ -396,4 +408,10 @@ impl<T: Tree> Dispatch<T> {
         let apart = Some(Bytes::copy_from_slice(copy.as_os_str().as_bytes()));
         Ok(Outcome::Written(Written { size, offset: *offset, apart, ..Written::default() }))
     }
+}
+
+/// Whether a write does nothing. Its client has lost a lease under which it has locked the file, and asks whether others have changed that.
+fn only_asks(write: &Write) -> bool {
+    let Write { data, more, set, sync, returns, .. } = write;
+    data.is_empty() && more.is_empty() && set.is_none() && sync.is_none() && !returns
 }

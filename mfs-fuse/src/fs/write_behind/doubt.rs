@@ -16,9 +16,6 @@ use crate::fs::cache::NodeCache;
 use crate::fs::handle_map::OpenFile;
 use crate::fs::process::Asker;
 
-/// How often a home is asked. It cannot vouch for a file at the moment when stores into it are written back.
-const ATTEMPTS: usize = 3;
-
 /// Of the locks of one file.
 #[derive(Debug, Default)]
 pub(super) struct Doubt {
@@ -89,11 +86,7 @@ impl MountedFs {
         let nobody = Asker::on_behalf_of(open.caller());
         let nothing =
             op::Write { known, ..op::Write::new(open.bring_home(nobody).await?, 0, Bytes::new()) };
-        for _ in 0..ATTEMPTS {
-            if open.backing.call(&open.origin(nobody), nothing.clone()).await?.version.is_some() {
-                return Ok(());
-            }
-        }
-        Err(Errno::NoLck)
+        let written = open.backing.call(&open.origin(nobody), nothing).await?;
+        written.version.map(drop).ok_or(Errno::NoLck)
     }
 }

@@ -39,6 +39,15 @@ pub(super) struct Locks {
     there: HeldLocks,
 }
 
+// === impl Locks ===
+
+impl Locks {
+    /// Whether there is nothing to tell.
+    fn is_empty(&self) -> bool {
+        self.held.is_empty() && self.there.is_empty()
+    }
+}
+
 // === impl WriteBehind ===
 
 impl WriteBehind {
@@ -72,7 +81,7 @@ impl WriteBehind {
         if fits {
             locks.held.apply(lock);
         }
-        file.locks = Some(locks).filter(|locks| !locks.held.is_empty() || !locks.there.is_empty());
+        file.locks = Some(locks).filter(|locks| !locks.is_empty());
         fits
     }
 
@@ -187,7 +196,7 @@ impl MountedFs {
         unless_killed(asker, self.tell_locks(key)).await?
     }
 
-    /// The same before a lock of flock(2) is asked for there.
+    /// The same before it is asked for a lock of flock(2). One that is released is not told first: if that failed, it would be taken later.
     ///
     /// # Errors
     /// Those of [`Self::bring_locks_home`].
@@ -195,9 +204,23 @@ impl MountedFs {
         self: &Arc<Self>,
         asker: Asker,
         open: &OpenFile,
+        lock: Held,
     ) -> Result<(), Errno> {
+        let (behind, key) = (&self.cache.behind, (open.node, open.home));
         open.flocks_at_home.store(true, SeqCst);
-        unless_killed(asker, self.tell_locks((open.node, open.home))).await?
+        if lock.kind != LockKind::Unlock {
+            return unless_killed(asker, self.tell_locks(key)).await?;
+        }
+        let turn = unless_killed(asker, behind.turn(key)).await?;
+        if let Some(locks) = behind.files.lock().get_mut(&key).and_then(|file| file.locks.as_mut())
+            && locks.owner == lock.owner
+        {
+            locks.held.cut(&lock);
+        }
+        behind.release_locks(key, Locks::is_empty);
+        drop(turn);
+        behind.tidy(key);
+        Ok(())
     }
 
     pub(super) async fn tell_locks(self: &Arc<Self>, key: Key) -> Result<(), Errno> {
@@ -253,7 +276,7 @@ impl MountedFs {
                     file = %open.home.get(),
                     "a lock that a program holds was lost ({errno}): what it does with the file fails"
                 );
-                open.lose(Errno::Io);
+                self.give_up_locks(open, locks).await;
                 return Ok(());
             }
         }
@@ -263,6 +286,15 @@ impl MountedFs {
         }
         self.handles.has_told_locks(open.ino, locks.owner, ranges);
         Ok(())
+    }
+
+    /// Some may have been taken. Their program could not release them any more, and would keep others out.
+    async fn give_up_locks(&self, open: &OpenFile, locks: &Locks) {
+        for lock in locks.held.iter().chain(locks.there.iter()) {
+            let unlock = Held { kind: LockKind::Unlock, ..lock };
+            let _ = self.tell_lock(open, unlock, now()).await; // it is done though nobody waits for it
+        }
+        open.lose(Errno::Io);
     }
 
     async fn tell_lock(
