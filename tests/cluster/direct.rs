@@ -122,7 +122,7 @@ for turn in range(300):
     assert!(looks().unwrap_or(0) < before + 1_000, "{}", n2.mount_figures());
 }
 
-/// Nobody serves `m`, and a second open begins after the dots. The kernel wants attributes with a later page only if a name of the directory was looked up meanwhile.
+/// Nobody serves `m`, and the listing begins after the dots. The kernel wants attributes with a later page only if a name of the directory was looked up meanwhile.
 #[test]
 fn a_listing_ends_although_one_of_its_pages_begins_with_a_mount_that_hangs() {
     let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=2").up();
@@ -131,13 +131,11 @@ libc, page, listed = ctypes.CDLL(None), ctypes.create_string_buffer(4096), []
 os.makedirs('/data/d/m')
 device = os.open('/dev/fuse', os.O_RDWR)
 assert libc.mount(b'none', b'/data/d/m', b'fuse', 0, b'fd=%d,rootmode=40000,user_id=0,group_id=0' % device) == 0
+open('/data/d/f', 'x').close()
 directory = os.open('/mfs/n2/data/d', os.O_RDONLY)
-libc.getdents64(directory, page, 4096)
-after = os.lseek(directory, 0, os.SEEK_CUR)
+os.stat('f', dir_fd=directory); os.unlink('/data/d/f'); os.lseek(directory, 2, os.SEEK_SET)
 def read():
-    other = os.open('/mfs/n2/data/d', os.O_RDONLY); os.lseek(other, after, os.SEEK_SET)
-    open('/data/d/f', 'x').close(); os.stat('f', dir_fd=other); os.unlink('/data/d/f')
-    while libc.getdents64(other, page, 4096) > 0: listed.append(page.raw)
+    while libc.getdents64(directory, page, 4096) > 0: listed.append(page.raw)
 reader = threading.Thread(target=read); reader.start(); reader.join(60)
 waits = reader.is_alive()
 os.close(device)
