@@ -1038,7 +1038,7 @@ def twice(directory, _inputs):
 
 
 def flocks(directory, _inputs):
-    """Files that are locked as soon as they are open, by the calls that HDF5 and Python's filelock make."""
+    """Files that are locked as soon as they are open, as those of HDF5 and lock files are."""
     def use(name, mode, how, act):
         with open(name, mode, buffering=0) as file:
             fcntl.flock(file, how | fcntl.LOCK_NB)

@@ -129,7 +129,7 @@ fn flock_of_a_program_of_32_bits_meets_that_of_others() {
     }
 }
 
-/// Neither is taken by a message of its own: the first by who is alone with the file, the second with the opening.
+/// The first goes with the opening. The second is of who is alone with the file, if the new daemon leases it by then.
 #[test]
 fn locks_of_flock_are_listed_and_held_on_over_a_restart_of_their_home() {
     let cluster = Setup::nodes(2).up();
