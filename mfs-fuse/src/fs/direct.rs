@@ -169,7 +169,7 @@ impl Local {
     /// Whether the kernel has leases for the files of a directory: by these alone mfsd refuses to run what is written here
     /// (`export::programs`). File systems of clusters have none, and there is no glance at them.
     fn has_leases_in(&self, directory: &FileId) -> bool {
-        self.export().abilities().leases && self.glance_at(directory).is_some()
+        self.export().abilities().leases && self.attr_at_a_glance(directory).is_some()
     }
 
     /// Opens a program that nobody writes, to run it. `None`: that is left to mfsd, which also says what is wrong.
@@ -177,7 +177,7 @@ impl Local {
         let runs = open.access == Access::Read
             && open.flags.contains(OpenFlags::EXECUTE)
             && OpenFlags::HARMLESS.contains(open.flags - OpenFlags::EXECUTE);
-        let attr = runs.then(|| self.glance_at(&open.file))??;
+        let attr = runs.then(|| self.attr_at_a_glance(&open.file))??;
         let changes = Arc::clone(&self.direct.inner.lock().consent.as_ref()?.0);
         let (export, opens, direct) =
             (self.export().clone(), Arc::clone(&self.opens), Arc::clone(&self.direct));

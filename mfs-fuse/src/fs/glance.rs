@@ -259,7 +259,7 @@ impl MountedFs {
     /// memory since it was just changed. Any other is left to those threads, which are waited for with a deadline.
     pub fn is_soon_listed(&self, ino: InodeNo) -> bool {
         let own = self.inodes.find(ino).and_then(|subject| self.own(&subject));
-        own.and_then(|(_, local, file)| local.glance_at(&file)).is_some_and(|attr| {
+        own.and_then(|(_, local, file)| local.attr_at_a_glance(&file)).is_some_and(|attr| {
             let age = unix_seconds().cast_signed().abs_diff(attr.ctime.seconds);
             attr.size <= SMALL_DIRECTORY && age <= JUST_CHANGED.as_secs()
         })

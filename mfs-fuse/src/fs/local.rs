@@ -391,7 +391,7 @@ impl Local {
     }
 
     /// The attributes of a file by a glance. There is none at a file system that may hang.
-    pub(super) fn glance_at(&self, file: &FileId) -> Option<Attr> {
+    pub(super) fn attr_at_a_glance(&self, file: &FileId) -> Option<Attr> {
         match self.glance(&op::GetAttr { file: file.clone(), open: None }.into())? {
             Ok(Outcome::Attr(attr)) => Some(attr),
             Ok(_) | Err(_) => None,

@@ -15,7 +15,6 @@ use mfs::clock::{now, since_boot};
 use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
 use mfs::types::{Errno, Held, HeldLocks, LockOwner};
 
-use super::doubt::Doubt;
 use super::{Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::NodeCache;
 use crate::fs::handle_map::{Fh, Handle, OpenFile};
@@ -119,9 +118,11 @@ impl WriteBehind {
     /// That is over; `left` if its home could not be told.
     fn end_telling(&self, key: Key, left: Option<Locks>) {
         if let Some(file) = self.files.lock().get_mut(&key) {
-            let since = file.doubt.since.filter(|_| left.is_some());
-            file.doubt = Doubt { is_telling: false, since };
-            file.locks = left.or_else(|| file.locks.take());
+            file.doubt.is_telling = false;
+            match left {
+                Some(locks) => file.locks = Some(locks),
+                None => file.doubt.since = None,
+            }
         }
     }
 
