@@ -121,6 +121,7 @@ fn what_was_kept_back_is_written_in_order_and_has_the_time_of_its_writing() {
         returns: false,
         appends: None,
         buffered: false,
+        locked: None,
     };
     assert_eq!(export.call(&caller, write, opens).unwrap().size, 15);
     let path = dir.path().join("a");

@@ -357,6 +357,8 @@ operations! {
         appends: Option<bool>,
         /// The program does not have O_DIRECT, though the file may have been opened with that.
         buffered: bool,
+        /// It has locks that the home does not know, and this version. Without the WRITE_BEHIND lease on that: ENOLCK.
+        locked: Option<DataVersion>,
     } -> Written(Written);
 
     /// A descriptor of the open file was closed: reports errors of writes, releases the owner's range
@@ -582,6 +584,7 @@ impl Write {
             returns: false,
             appends: None,
             buffered: false,
+            locked: None,
         }
     }
 

@@ -95,6 +95,71 @@ for name in list(files)[:4]: getattr(fcntl, name.split('.')[1])(os.open(name, os
     assert_eq!(n1.run("cd /data && cat changed.* | uniq"), "77");
 }
 
+/// Each of these `changes` is begun under a lock just after the cut. Meanwhile a process of the home takes the lock of one file and keeps it, and
+/// changes another. What the program was told, and what is in the files; that which was kept back of those two is in conflict copies.
+fn begun_under_locks_during_a_cut(options: &str, changes: &str) -> (String, String) {
+    let cluster = Setup::nodes(2).mounted(options).keeping().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program = "import fcntl, os, sys, threading, time
+os.chdir('/mfs/n1/data')
+changes = {'kept': lambda fd: (os.pwrite(fd, b'1', 0), os.fsync(fd)), 'cut': lambda fd: os.ftruncate(fd, 1),
+    'synced': lambda fd: os.pwritev(fd, [b'1'], 0, os.RWF_DSYNC)}
+files, said = {}, {}
+for name in (f'{fate}.{lock}.{change}' for fate in ('changed', 'held', 'same') for lock in ('flock', 'lockf') for change in sys.argv[1].split()):
+    files[name] = os.open(name, os.O_RDWR | os.O_CREAT)
+for name, fd in files.items():
+    os.write(fd, b'00'); os.fsync(fd); getattr(fcntl, name.split('.')[1])(fd, fcntl.LOCK_EX)
+def change(name):
+    while not os.path.exists('/tmp/cut'): time.sleep(0.02)
+    try: changes[name.split('.')[2]](files[name]); said[name] = 'done'
+    except OSError: said[name] = 'failed'
+threads = [threading.Thread(target=change, args=[name]) for name in files]
+for thread in threads: thread.start()
+print('begun', flush=True); input()
+for thread in threads: thread.join()
+for name, fd in files.items():
+    while True:
+        try: os.fsync(fd); break
+        except OSError as error:
+            if error.errno == 5: said[name] = 'lost'; break
+print(*sorted({name.split('.')[0] + ' ' + said[name] for name in files}), sep=', ')";
+    let rival = "import fcntl, glob, os, time
+for name in glob.glob('/data/changed.*') + glob.glob('/data/held.*'):
+    fd = os.open(name, os.O_RDWR); getattr(fcntl, name.split('.')[1])(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    if 'changed' in name: os.write(fd, b'777'); os.close(fd)
+open('/tmp/held', 'w')
+while not os.path.exists('/tmp/over'): time.sleep(0.05)";
+    let mut holder = None;
+    let said = n2.run_paused(program, &[changes], || {
+        assert_eq!(n2.sent("SetLock"), 0);
+        n2.partition();
+        n2.run("touch /tmp/cut");
+        holder = Some(n1.command("python3").args(["-c", rival]).spawn().expect("it starts"));
+        eventually("they are held", LIMIT, || n1.try_run("test -e /tmp/held").status.success());
+        n2.heal();
+    });
+    let copies = || n1.run("ls /data | grep -c mfs-conflict || true");
+    eventually("what was kept back is home", LIMIT, || copies() == "4");
+    n1.run("touch /tmp/over");
+    assert!(holder.expect("it was begun").wait().expect("it is a child").success());
+    let each = "for f in $(ls | grep -v conflict); do echo ${f%%.*} $(cat $f); done | sort -u";
+    (said, n1.run(&format!("cd /data && {each}")))
+}
+
+#[test]
+fn what_is_under_way_does_not_pass_a_lock_that_another_has_had() {
+    let (said, files) = begun_under_locks_during_a_cut("dfsa=1,hard", "kept synced cut");
+    assert_eq!(said, "changed lost, held lost, same done");
+    assert_eq!(files, "changed 777\nheld 00\nsame 0\nsame 10");
+}
+
+#[test]
+fn nor_does_what_has_waited_for_the_home_to_be_back() {
+    let (said, files) = begun_under_locks_during_a_cut("dfsa=1,timeo=2", "kept");
+    assert_eq!(said, "changed lost, held lost, same failed");
+    assert_eq!(files, "changed 777\nheld 00\nsame 10");
+}
+
 /// The home cannot tell at once that a new mode has left the data as it was.
 #[test]
 fn a_short_cut_takes_no_lock_from_who_is_alone_and_gives_him_none() {

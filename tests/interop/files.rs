@@ -48,6 +48,7 @@ async fn a_file_is_made_written_read_listed_and_removed() {
         returns: false,
         appends: None,
         buffered: false,
+        locked: None,
     });
     let Answer::Written(written) = stream.call(write, true).await else { panic!("not written") };
     assert_eq!((written.size, written.offset), (11, 0));

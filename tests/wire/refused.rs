@@ -193,6 +193,7 @@ fn numbers_beyond_their_range() {
                 returns: false,
                 appends: None,
                 buffered: false,
+                locked: None,
             }),
             true,
         ),

@@ -284,6 +284,17 @@ impl OpenFile {
         let _ = self.lost.set(errno); // the first reason stands
     }
 
+    /// Which version is to go with what was written through it over `known`: none that the file can have if it has lost its locks, so that
+    /// the bytes go into a conflict copy.
+    pub fn version_for(&self, known: DataVersion) -> DataVersion {
+        if self.is_lost() { DataVersion::UNKNOWN } else { known }
+    }
+
+    /// Whether [`Self::lose`] was called.
+    pub fn is_lost(&self) -> bool {
+        self.lost.get().is_some()
+    }
+
     /// Whether it can be used still.
     ///
     /// # Errors

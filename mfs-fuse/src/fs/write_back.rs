@@ -23,6 +23,7 @@ use super::backlog::{Full, Key, Piece};
 use super::early::wait_for;
 use super::gathering::MOST_GATHERED;
 use super::handle_map::{Fh, Handle, OpenFile};
+use super::home_open::HomeOpen;
 use super::pages::{PAGE, Stored};
 use super::process::Asker;
 use super::write_behind::unless_killed;
@@ -246,7 +247,7 @@ impl MountedFs {
     }
 
     /// Writes what of a file could not be written, as often as it takes.
-    async fn write_backlog(&self, key: Key) {
+    async fn write_backlog(self: &Arc<Self>, key: Key) {
         let node = key.0;
         tracing::info!(node = %node.short(), "stored bytes are kept here until the node is back");
         let mut logged = None;
@@ -258,7 +259,11 @@ impl MountedFs {
             let Some(open) = handle.as_open() else { return };
             let nobody = Asker::on_behalf_of(open.caller());
             let pieces = (op::Piece { offset, data }, more.collect());
-            match self.write_stored(nobody, open, pieces, Some(known)).await {
+            let written = async {
+                self.tell_locks_soon(key).await?;
+                self.write_stored(nobody, open, pieces, Some(open.version_for(known))).await
+            };
+            match written.await {
                 Err(errno) if is_away(errno) && self.is_member(node) => {
                     tokio::time::sleep(RETRY).await;
                     continue;
@@ -295,8 +300,8 @@ impl MountedFs {
         known: Option<DataVersion>,
     ) -> Result<(), Errno> {
         // The kernel writes back through any open. What is compared at the home does no harm, though that one has lost its locks.
-        let number = match open.home_open().filter(|home| known.is_some() && home.apart().is_some())
-        {
+        let outlives = |home: &&HomeOpen| home.apart().is_some() || open.is_lost();
+        let number = match open.home_open().filter(|home| known.is_some() && outlives(home)) {
             Some(shared) => shared.number(),
             None => open.bring_home(asker).await?,
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::clock::since_boot;
-use mfs::types::{Errno, op};
+use mfs::types::{DataVersion, Errno, op};
 
 use super::MountedFs;
 use super::handle_map::{Fh, Handle, OpenFile};
@@ -113,7 +113,32 @@ impl MountedFs {
     ) -> Result<u32, Errno> {
         let key = (open.node, open.home);
         self.settle_backlog(asker, open).await?;
-        self.confirm_locks(asker, open).await?;
+        let written = loop {
+            let locked = self.locks_to_write(asker, open).await?;
+            let result = self.ask_to_write(asker, open, (offset, data.clone()), way, locked).await;
+            if !self.cache.behind.is_refused(key, locked, &result) {
+                break result?;
+            }
+        };
+        self.cache.pages.wrote(key, None, written.version);
+        if let Some(version) = written.version {
+            self.cache.behind.knows(key, version);
+        }
+        self.inodes.reaches(open.ino, offset.saturating_add(written.size.into()));
+        self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
+        Ok(written.size)
+    }
+
+    /// The message for that, and the leases that go and come with it.
+    async fn ask_to_write(
+        &self,
+        asker: Asker,
+        open: &OpenFile,
+        (offset, data): (u64, Bytes),
+        way: WriteWay,
+        locked: Option<DataVersion>,
+    ) -> Result<op::Written, Errno> {
+        let key = (open.node, open.home);
         let number = open.bring_home(asker).await?;
         let used = open.home_open().filter(|_| open.writes_behind).map(HomeOpen::used);
         if let Some(used) = used {
@@ -136,6 +161,7 @@ impl MountedFs {
             returns: returning.is_some(),
             appends: Some(way.appends),
             buffered: !way.direct,
+            locked,
         };
         let cache = self.cache.node(open.node);
         let (stamp, own) = (cache.stamp(), self.change(open.node, open.home));
@@ -151,13 +177,6 @@ impl MountedFs {
             returning.end(since_boot(), &answer);
         }
         own.end(since_boot(), &answer);
-        let written = answer.result?;
-        self.cache.pages.wrote(key, None, written.version);
-        if let Some(version) = written.version {
-            self.cache.behind.knows(key, version);
-        }
-        self.inodes.reaches(open.ino, offset.saturating_add(written.size.into()));
-        self.carried(open, asker, usize::try_from(written.size).unwrap_or(0));
-        Ok(written.size)
+        answer.result
     }
 }

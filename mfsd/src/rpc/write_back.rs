@@ -67,6 +67,9 @@ impl<T: Tree> Dispatch<T> {
     ) -> Answer {
         let writers = &self.coherence.writers;
         match &operation {
+            Operation::Write(write) if self.has_lost_locks(session, write) => {
+                Err(Failure::File(Errno::NoLck))
+            }
             Operation::Write(write) if write.known.is_some() || !writers.is_empty() => {
                 let open = session.opens.lock().find(write.open);
                 // Without one it is refused.
@@ -87,6 +90,16 @@ impl<T: Tree> Dispatch<T> {
             _ if writers.is_empty() => execute(operation),
             _ => self.change(session, effects, operation, execute),
         }
+    }
+
+    /// Whether a write counts on locks that only its client knows, and the lease that stood for them has not lasted. By now it may hold
+    /// a later one.
+    fn has_lost_locks(&self, session: &Session<T>, write: &Write) -> bool {
+        let Some(known) = write.locked else { return false };
+        let Some(open) = session.opens.lock().find(write.open) else { return false };
+        let target = Target { session, ino: T::file_of(&open).1, open };
+        !self.coherence.may_store(session.id, target.ino)
+            || self.judge(&target, known) == Judgement::Changed
     }
 
     /// To be called before a session may be granted a lease to write a file unseen ([`Writers::settle`]). May block.

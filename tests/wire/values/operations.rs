@@ -125,14 +125,14 @@ fn on_open() -> impl Strategy<Value = Operation> {
                 option::of(set_attr()),
                 option::of(any::<bool>()),
                 any::<bool>(),
-                any::<(Option<bool>, bool)>()
+                (any::<Option<bool>>(), any::<bool>(), option::of(version()))
             )
         )
             .prop_map(
                 |(open, offset, data, pages, known, more, delay, (set, sync, returns, flags))| {
                     let delay = Duration::from_micros(delay.into());
                     let set = set.map(|set| Box::new(SetAttr { size: None, ..set }));
-                    let (appends, buffered) = flags;
+                    let (appends, buffered, locked) = flags;
                     let appends = appends.map(|appends| appends && !pages && more.is_empty());
                     Write {
                         open,
@@ -147,6 +147,7 @@ fn on_open() -> impl Strategy<Value = Operation> {
                         returns,
                         appends,
                         buffered,
+                        locked,
                     }
                     .into()
                 }

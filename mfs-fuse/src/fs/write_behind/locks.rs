@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use mfs::clock::{now, since_boot};
 use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
-use mfs::types::{Errno, Held, HeldLocks, LockOwner};
+use mfs::types::{DataVersion, Errno, Held, HeldLocks, LockOwner};
 
 use super::{Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::NodeCache;
@@ -126,13 +126,12 @@ impl WriteBehind {
         }
     }
 
-    /// Whether the home of a file may not know of a lock of flock(2) on it.
-    pub(super) fn may_have_flock(&self, key: Key) -> bool {
-        let has_one = |locks: &Locks| locks.held.flock().is_some();
+    /// The latest version that is known of a file, if its home may not know of a lock that is held on it.
+    pub(in crate::fs) fn locked(&self, key: Key) -> Option<DataVersion> {
         let files = self.files.lock();
-        files
-            .get(&key)
-            .is_some_and(|file| file.doubt.is_telling || file.locks.as_ref().is_some_and(has_one))
+        let file = files.get(&key)?;
+        let is_held = file.locks.as_ref().is_some_and(|locks| !locks.held.is_empty());
+        (is_held || file.doubt.is_telling).then_some(file.known)
     }
 }
 
@@ -226,13 +225,7 @@ impl MountedFs {
 
     pub(super) async fn tell_locks(self: &Arc<Self>, key: Key) -> Result<(), Errno> {
         let Some(turn) = self.cache.behind.turn(key).await else { return Ok(()) };
-        let note = |locks: &Locks| {
-            if let Some(open) = locks.handle.as_open() {
-                self.handles.begin_telling_locks(open.ino, locks.owner);
-                open.flocks_at_home.fetch_or(locks.held.flock().is_some(), SeqCst);
-            }
-        };
-        let Some(locks) = self.cache.behind.take_locks(key, note) else {
+        let Some(locks) = self.take_locks(key) else {
             drop(turn);
             self.cache.behind.tidy(key);
             return Ok(());
@@ -240,16 +233,37 @@ impl MountedFs {
         let fs = Arc::clone(self);
         // Who waits for it may be killed: it is told nevertheless.
         let telling = tokio::spawn(async move {
-            let told = fs.lock_there(&locks).await;
-            let open = locks.handle.as_open();
-            let is_left =
-                told.is_err() && open.is_some_and(|open| fs.handles.holds(open.ino, &locks.handle));
-            fs.cache.behind.end_telling(key, is_left.then_some(locks));
+            let told = fs.tell_taken(key, locks).await;
             drop(turn);
             fs.cache.behind.tidy(key);
             told
         });
         telling.await.unwrap_or(Err(Errno::Io))
+    }
+
+    /// The same by who has the file's turn, and is not given up.
+    pub(super) async fn tell_locks_in_turn(&self, key: Key) -> Result<(), Errno> {
+        let Some(locks) = self.take_locks(key) else { return Ok(()) };
+        // Boxed: else every message with what was kept back would take this memory.
+        Box::pin(self.tell_taken(key, locks)).await
+    }
+
+    fn take_locks(&self, key: Key) -> Option<Locks> {
+        self.cache.behind.take_locks(key, |locks| {
+            if let Some(open) = locks.handle.as_open() {
+                self.handles.begin_telling_locks(open.ino, locks.owner);
+                open.flocks_at_home.fetch_or(locks.held.flock().is_some(), SeqCst);
+            }
+        })
+    }
+
+    async fn tell_taken(&self, key: Key, locks: Locks) -> Result<(), Errno> {
+        let told = self.lock_there(&locks).await;
+        let open = locks.handle.as_open();
+        let is_left =
+            told.is_err() && open.is_some_and(|open| self.handles.holds(open.ino, &locks.handle));
+        self.cache.behind.end_telling(key, is_left.then_some(locks));
+        told
     }
 
     async fn lock_there(&self, locks: &Locks) -> Result<(), Errno> {

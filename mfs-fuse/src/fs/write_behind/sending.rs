@@ -52,21 +52,23 @@ impl MountedFs {
         let mut parts = parts.into_pieces();
         let rest = parts.pop().unwrap_or_default();
         let waited = since_boot().saturating_sub(last);
-        let leading = parts.iter().map(|pieces| write_of(number, pieces, known)).collect();
         let closing = op::Write {
             delay: if rest.is_empty() { Duration::ZERO } else { waited },
             set: sets.then(|| Box::new(set)),
             sync,
             returns: returning.is_some(),
-            ..write_of(number, &rest, known)
+            ..write_of(number, &rest)
+        };
+        // After what waits for the home to be back, or that would undo it. What is set cannot wait there.
+        let waits =
+            self.backlog.has_pieces(key) && (!sets || self.follow_backlog(key).await.is_err());
+        let began = since_boot();
+        let answers = if waits {
+            Vec::new()
+        } else {
+            self.write_under_locks(open, (&parts, closing), known).await
         };
         parts.push(rest);
-        // After what waits for the home to be back, or that would undo it. What is set cannot wait there.
-        let waits = self.backlog.has_pieces(key)
-            && (!sets || self.within_terms(self.backlog.settle_pieces(key)).await.is_err());
-        let began = since_boot();
-        let answers =
-            if waits { Vec::new() } else { write_all(open, nobody, leading, closing).await };
         let (results, answer) = sum_up(answers, parts.len());
         if answer.result.is_ok() && sync.is_none() {
             let now = since_boot();
@@ -101,6 +103,36 @@ impl MountedFs {
         drop(turn);
         answer.result
     }
+
+    /// Waits in a file's turn until its backlog is written, which is after its locks are told.
+    async fn follow_backlog(&self, key: Key) -> Result<(), Errno> {
+        self.tell_locks_in_turn(key).await?;
+        self.within_terms(self.backlog.settle_pieces(key)).await
+    }
+
+    /// [`write_all`] in the file's turn; all of it once more after the locks that its home does not know, if the lease on those is lost.
+    async fn write_under_locks(
+        &self,
+        open: &OpenFile,
+        (leading, last): (&[Vec<Piece>], op::Write),
+        known: DataVersion,
+    ) -> Vec<Answered<op::Written>> {
+        let (behind, key) = (&self.cache.behind, (open.node, open.home));
+        let mut locked = behind.locked(key).map(|_| known);
+        loop {
+            let known = Some(open.version_for(known));
+            let write = |write| op::Write { known, locked, ..write };
+            let leading = leading.iter().map(|pieces| write(write_of(last.open, pieces))).collect();
+            let answers = write_all(open, leading, write(last.clone())).await;
+            if !answers.iter().any(|answer| behind.is_refused(key, locked, &answer.result)) {
+                return answers;
+            }
+            if self.tell_locks_in_turn(key).await.is_err() {
+                return Vec::new();
+            }
+            locked = None;
+        }
+    }
 }
 
 // === impl OnTheWay ===
@@ -113,22 +145,21 @@ impl Drop for OnTheWay<'_> {
 }
 
 /// The message that writes these pieces; nothing if there are none.
-fn write_of(open: OpenId, pieces: &[Piece], known: DataVersion) -> op::Write {
+fn write_of(open: OpenId, pieces: &[Piece]) -> op::Write {
     let nothing = || Piece { offset: 0, data: Bytes::new() };
     let Piece { offset, data } = pieces.first().cloned().unwrap_or_else(nothing);
     let more = pieces.iter().skip(1).cloned().collect();
-    op::Write { known: Some(known), more, ..op::Write::new(open, offset, data) }
+    op::Write { more, ..op::Write::new(open, offset, data) }
 }
 
 /// Sends writes together; the answers to those that were sent. What the last one does beside writing is about all of
 /// them, so then it is sent when the others are known to have arrived.
 async fn write_all(
     open: &OpenFile,
-    asker: Asker,
     mut writes: Vec<op::Write>,
     last: op::Write,
 ) -> Vec<Answered<op::Written>> {
-    let origin = open.origin(asker);
+    let origin = open.origin(Asker::on_behalf_of(open.caller()));
     let call = |write| open.backing.call_leased(&origin, write);
     if last.set.is_none() && last.sync.is_none() && !last.returns {
         writes.push(last);
