@@ -1056,6 +1056,35 @@ def flocks(directory, _inputs):
     shutil.rmtree(place)
 
 
+def rewrites(directory, _inputs):
+    """Small files that get new contents in place, and are cut to those."""
+    def rewrite(name, lock, is_emptied):
+        with open(name, "r+b", buffering=0) as file:
+            if lock:
+                lock(file, fcntl.LOCK_EX)
+            if is_emptied:
+                file.truncate(0)
+            file.write(bytes(900))
+            if not is_emptied:
+                file.truncate()
+
+    os.chdir(tempfile.mkdtemp(dir=directory))
+    names = growth.names(200)
+    for name in names:
+        with open(name, "wb") as file:
+            file.write(bytes(1000))
+    for row, lock, is_emptied in [("write a file anew and cut it", None, False), ("the same under flock", fcntl.flock, False), ("the same under fcntl", fcntl.lockf, False),
+                                  ("empty it under flock, and write it", fcntl.flock, True)]:
+        yield row, growth.each(lambda name, lock=lock, is_emptied=is_emptied: rewrite(name, lock, is_emptied), names)
+    database = sqlite3.connect("db", isolation_level=None)
+    database.executescript("pragma journal_mode = truncate; pragma synchronous = off; create table t (a)")
+    yield "sqlite, a transaction with a journal that is cut, without syncs", growth.each(lambda name: database.execute("insert into t values (?)", [name]), names)
+    database.close()
+    place = os.getcwd()
+    os.chdir("/")
+    shutil.rmtree(place)
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -1069,7 +1098,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
-    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks}
+    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks, "rewrites": rewrites}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

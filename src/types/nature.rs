@@ -54,3 +54,17 @@ impl Operation {
         matches!(self, Self::Sync(_) | Self::SyncDir(_) | Self::Write(Write { sync: Some(_), .. }))
     }
 }
+
+// === impl Write ===
+
+impl Write {
+    /// Whether it goes to the end of the file, through an open that was made with APPEND or not.
+    pub fn is_append(&self, opened_so: bool) -> bool {
+        !self.pages && self.appends.unwrap_or(opened_so)
+    }
+
+    /// Whether the file is given a size after it.
+    pub fn cuts(&self) -> bool {
+        self.set.as_ref().is_some_and(|set| set.size.is_some())
+    }
+}

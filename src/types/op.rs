@@ -347,7 +347,7 @@ operations! {
         more: Vec<Piece>,
         /// How long ago a program has written the last of it, if it was kept back.
         delay: Duration,
-        /// What is set of the file after that, but for its size.
+        /// What is set of the file after that; its size only with `known`.
         set: Option<Box<SetAttr>>,
         /// Brings all of the file to the disk afterwards, as `Sync` with this `data_only`.
         sync: Option<bool>,
@@ -586,10 +586,5 @@ impl Write {
             buffered: false,
             locked: None,
         }
-    }
-
-    /// Whether it goes to the end of the file, through an open that was made with APPEND or not.
-    pub fn is_append(&self, opened_so: bool) -> bool {
-        !self.pages && self.appends.unwrap_or(opened_so)
     }
 }

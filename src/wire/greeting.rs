@@ -166,6 +166,8 @@ pub mod features {
     /// The server heeds `late` of a directory's removal, which it lets go before those who wait for its client's leases, and `seen` of
     /// the setting of attributes.
     pub const TREES: u64 = 1 << 25;
+    /// The server sets the size of a file with a write of what was kept back.
+    pub const CUTS: u64 = 1 << 26;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -186,7 +188,8 @@ pub mod features {
         | RETURNS
         | READS_AHEAD
         | PORTERS
-        | TREES;
+        | TREES
+        | CUTS;
 }
 
 // === impl Versions ===

@@ -424,7 +424,7 @@ fn decode_on_open(body: Body) -> Result<Operation, Undecodable> {
             let more: Vec<_> = more.collect();
             let delay = Duration::from_micros(o.delay_us.into());
             let set: Option<SetAttr> = o.set.map(TryInto::try_into).transpose()?;
-            if set.as_ref().is_some_and(|set| set.size.is_some()) {
+            if known.is_none() && set.as_ref().is_some_and(|set| set.size.is_some()) {
                 return Err(Malformed::new("write.set", Problem::Contradiction).into());
             }
             let (offset, data, pages, sync) = (o.offset, o.data, o.pages, o.sync);

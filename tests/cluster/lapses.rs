@@ -103,7 +103,8 @@ fn begun_under_locks_during_a_cut(options: &str, changes: &str) -> (String, Stri
     let program = "import fcntl, os, sys, threading, time
 os.chdir('/mfs/n1/data')
 changes = {'kept': lambda fd: (os.pwrite(fd, b'1', 0), os.fsync(fd)), 'cut': lambda fd: os.ftruncate(fd, 1),
-    'synced': lambda fd: os.pwritev(fd, [b'1'], 0, os.RWF_DSYNC)}
+    'synced': lambda fd: os.pwritev(fd, [b'1'], 0, os.RWF_DSYNC), 'allocated': lambda fd: os.posix_fallocate(fd, 0, 9),
+    'kept-cut': lambda fd: (os.pwrite(fd, b'1', 0), os.ftruncate(fd, 1))}
 files, said = {}, {}
 for name in (f'{fate}.{lock}.{change}' for fate in ('changed', 'held', 'same') for lock in ('flock', 'lockf') for change in sys.argv[1].split()):
     files[name] = os.open(name, os.O_RDWR | os.O_CREAT)
@@ -139,18 +140,21 @@ while not os.path.exists('/tmp/over'): time.sleep(0.05)";
         n2.heal();
     });
     let copies = || n1.run("ls /data | grep -c mfs-conflict || true");
-    eventually("what was kept back is home", LIMIT, || copies() == "4");
+    let kept = 4 * changes.matches("kept").count();
+    eventually("what was kept back is home", LIMIT, || copies() == kept.to_string());
     n1.run("touch /tmp/over");
     assert!(holder.expect("it was begun").wait().expect("it is a child").success());
-    let each = "for f in $(ls | grep -v conflict); do echo ${f%%.*} $(cat $f); done | sort -u";
+    let each =
+        "for f in $(ls | grep -v conflict); do echo ${f%%.*} $(tr '\\0' . <$f); done | sort -u";
     (said, n1.run(&format!("cd /data && {each}")))
 }
 
 #[test]
 fn what_is_under_way_does_not_pass_a_lock_that_another_has_had() {
-    let (said, files) = begun_under_locks_during_a_cut("dfsa=1,hard", "kept synced cut");
+    let (said, files) =
+        begun_under_locks_during_a_cut("dfsa=1,hard", "kept synced cut kept-cut allocated");
     assert_eq!(said, "changed lost, held lost, same done");
-    assert_eq!(files, "changed 777\nheld 00\nsame 0\nsame 10");
+    assert_eq!(files, "changed 777\nheld 00\nsame 0\nsame 00.......\nsame 1\nsame 10");
 }
 
 #[test]
@@ -158,6 +162,26 @@ fn nor_does_what_has_waited_for_the_home_to_be_back() {
     let (said, files) = begun_under_locks_during_a_cut("dfsa=1,timeo=2", "kept");
     assert_eq!(said, "changed lost, held lost, same failed");
     assert_eq!(files, "changed 777\nheld 00\nsame 10");
+}
+
+#[test]
+fn a_cut_that_goes_with_kept_bytes_leaves_what_others_have_written_meanwhile() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,hard").keeping().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program = "import os, time
+fd = os.open('/mfs/n1/data/f', os.O_RDWR | os.O_CREAT); os.write(fd, b'00'); os.fsync(fd)
+print('begun', flush=True)
+while not os.path.exists('/tmp/cut'): time.sleep(0.02)
+try: os.pwrite(fd, b'1', 0); os.ftruncate(fd, 1)
+except OSError as error: print(error.errno)
+input()";
+    let said = n2.run_paused(program, &[], || {
+        n2.partition();
+        n2.run("touch /tmp/cut");
+        n1.run("echo 777 >/data/f");
+        n2.heal();
+    });
+    assert_eq!((&*said, &*n1.run("cat /data/f /data/f.*")), ("5", "777\n1"));
 }
 
 /// The home cannot tell at once that a new mode has left the data as it was.

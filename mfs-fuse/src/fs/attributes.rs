@@ -142,9 +142,22 @@ impl MountedFs {
             }
         }
         self.follow_given_up(request.asker, key).await?;
-        if self.set_with_kept(request, key, &change.set).await? {
+        let is_cut = match handle.as_ref().filter(|_| given.is_some()) {
+            Some(handle) => self.cut_with_kept(request.asker, handle, &change.set).await?,
+            None => false,
+        };
+        if is_cut {
+            self.cache.pages.changed(key);
+            if change.set.size == Some(0) {
+                self.conflicts.settle(key);
+            }
+        }
+        if is_cut || self.set_with_kept(request, key, &change.set).await? {
             return match self.cache.node(place.node).attr_if_held(since_boot(), place.home) {
-                Some(attr) => Ok(Attr { ino, ..attr }),
+                Some(attr) => {
+                    self.inodes.saw(ino, &attr);
+                    Ok(Attr { ino, ..attr })
+                }
                 None => self.getattr(request, ino, None).await,
             };
         }

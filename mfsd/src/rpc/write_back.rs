@@ -380,15 +380,16 @@ impl<T: Tree> Dispatch<T> {
         known: DataVersion,
         operation: &Operation,
     ) -> Answer {
-        let Operation::Write(Write { offset, data, more, set, .. }) = operation else {
+        let Operation::Write(write @ Write { offset, data, more, set, .. }) = operation else {
             return Err(Failure::File(Errno::Proto));
         };
         let more = more.iter().map(|piece| (piece.offset, &piece.data[..]));
         let pieces: Vec<_> = [(*offset, &data[..])].into_iter().chain(more).collect();
         let size = pieces.iter().map(|(_, data)| data.len()).sum::<usize>();
-        // It only gives the lease back.
-        if size == 0 && set.is_none() {
-            return Ok(Outcome::Written(Written { offset: *offset, ..Written::default() }));
+        // It only gives the lease back, or has a program that waits to hear of its cut.
+        if size == 0 && (set.is_none() || write.cuts()) {
+            let unset = write.cuts().then_some(Errno::Io);
+            return Ok(Outcome::Written(Written { offset: *offset, unset, ..Written::default() }));
         }
         let (writers, owner, ino) = (&self.coherence.writers, target.session.owner, target.ino);
         let by = self.name_of(owner.node);

@@ -131,7 +131,8 @@ fn on_open() -> impl Strategy<Value = Operation> {
             .prop_map(
                 |(open, offset, data, pages, known, more, delay, (set, sync, returns, flags))| {
                     let delay = Duration::from_micros(delay.into());
-                    let set = set.map(|set| Box::new(SetAttr { size: None, ..set }));
+                    let size = |set: &SetAttr| set.size.filter(|_| known.is_some());
+                    let set = set.map(|set| Box::new(SetAttr { size: size(&set), ..set }));
                     let (appends, buffered, locked) = flags;
                     let appends = appends.map(|appends| appends && !pages && more.is_empty());
                     Write {

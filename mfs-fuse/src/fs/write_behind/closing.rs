@@ -40,6 +40,8 @@ pub struct Used {
     returned: AtomicBool,
     /// What was written through it has been looked at, whenever that was.
     looked: AtomicBool,
+    /// The file was cut with what was written through it, whenever that was.
+    cut: AtomicBool,
     /// When its lease was used last before it was given back, and how often it was read since; until it is asked for again.
     read_since: Mutex<Option<(Duration, u32)>>,
     /// How many readings have missed the lease since one has brought it, whatever was closed.
@@ -127,6 +129,11 @@ impl Used {
     /// Says once which that was.
     pub(super) fn take_opener(&self) -> Option<u32> {
         Some(self.opener.swap(0, Relaxed)).filter(|thread| *thread != 0)
+    }
+
+    /// Takes note of a cut that goes with what was written. Whether it is the first.
+    pub(super) fn is_first_cut(&self) -> bool {
+        !self.cut.swap(true, Relaxed)
     }
 
     fn was_looked_at(&self) -> bool {

@@ -3,8 +3,8 @@
 //! Meanwhile another may have had them, and changed the file: who has read it under his lock would write over that. So when they are taken at
 //! home it is asked whether the data is as this mount has left it, as for what was kept back. If not, they are lost.
 //!
-//! A message may be under way when the lease is lost. So a write says that it counts on such locks (`locked`), and is refused then. Other changes
-//! of data are rare, and wait until the locks are told.
+//! A message may be under way when the lease is lost. So a write says that it counts on such locks (`locked`), and is refused then. So does a cut
+//! (`cutting`). Other changes of data are rare, and wait until the locks are told.
 //!
 //! Invariant: while they are doubted no lease is taken, and nothing of the data is changed through their open.
 

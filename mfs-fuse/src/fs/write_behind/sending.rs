@@ -49,6 +49,7 @@ impl MountedFs {
         // What is written behind is open at its home. Nothing may be written, but something set.
         let number = open.number().ok_or(Errno::BadF)?;
         let sets = set != SetAttr::default();
+        let own = if set.size.is_some() { own.of_data(&self.cache.behind, key) } else { own };
         let mut parts = parts.into_pieces();
         let rest = parts.pop().unwrap_or_default();
         let waited = since_boot().saturating_sub(last);

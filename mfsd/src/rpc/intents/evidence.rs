@@ -136,7 +136,8 @@ impl Evidence {
                 exchange: op.flags.contains(RenameFlags::EXCHANGE),
             },
             // Its answer is needed: with the lease goes what tells its own change from those of others (`writers`).
-            Operation::Write(op) if is_last_kept(op) => Self::Harmless,
+            // And a cut that was made must not be refused because of what others have done after it.
+            Operation::Write(op) if is_last_kept(op) || op.cuts() => Self::Harmless,
             Operation::Write(op) => {
                 let open = opens.find(op.open).filter(|open| op.is_append(T::appends(open)))?;
                 let Ok(Attr { size, .. }) = T::attr_of_open(&open) else {
@@ -317,7 +318,7 @@ impl Making {
 pub(in super::super) fn finds_its_own(operation: &Operation) -> bool {
     match operation {
         Operation::Create(op) => !op.flags.contains(OpenFlags::EXCLUSIVE),
-        Operation::Write(op) => is_last_kept(op),
+        Operation::Write(op) => is_last_kept(op) || op.cuts(),
         _ => false,
     }
 }
