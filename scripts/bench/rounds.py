@@ -1053,6 +1053,8 @@ def flocks(directory, _inputs):
     for row in ("read it under a shared one, client cold", "the same again"):
         yield row, growth.each(lambda name: use(name, "rb", fcntl.LOCK_SH, lambda file: file.read()), os.listdir())
     yield "open a lock file, lock, unlock, close", growth.each(lambda name: use(name, "w+b", fcntl.LOCK_EX, lambda file: fcntl.flock(file, fcntl.LOCK_UN)), ["lock"] * 300)
+    yield "the same for writing alone", growth.each(lambda name: use(name, "wb", fcntl.LOCK_EX, lambda file: fcntl.flock(file, fcntl.LOCK_UN)), ["lock"] * 300)
+    yield "a shell takes it around a command", timed(["sh", "-c", "for n in $(seq 100); do (flock 9; true) 9>lock; done"]) / 100
     shutil.rmtree(place)
 
 

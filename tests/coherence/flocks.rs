@@ -30,7 +30,8 @@ def may(path, how, lock=flock):
 def free(path): return may(path, LOCK_SH), may(path, LOCK_EX)
 WHOLE = struct.pack('hhqqi4x', F_WRLCK, 0, 0, 0, 0)
 def tell(f): fcntl(f, F_OFD_GETLK, WHOLE)
-def alone(name): return os.open(name, os.O_CREAT | os.O_RDWR)
+def alone(name, access=os.O_RDWR): return os.open(name, os.O_CREAT | access)
+ACCESSES = os.O_RDWR, os.O_WRONLY
 ";
 
 fn sent_by(two: &Two<'_>, program: &str) -> BTreeMap<String, u64> {
@@ -46,7 +47,7 @@ fn count(sent: &BTreeMap<String, u64>, operation: &str) -> u64 {
 fn who_is_alone_with_a_file_locks_it_without_a_message(two: &Two<'_>) {
     let program = "
 for name in range(50):
-    f = alone(str(name))
+    f = alone(str(name), ACCESSES[name % 2])
     for how in (LOCK_EX, LOCK_UN, LOCK_SH | LOCK_NB): flock(f, how)
     os.write(f, b'x'); os.close(f)";
     let sent = sent_by(two, program);
@@ -58,8 +59,8 @@ fn his_lock_is_there_for_who_comes_and_goes_when_he_says(two: &Two<'_>) {
     let program = "
 from itertools import product
 left = {LOCK_EX: (False, False), LOCK_SH: (True, False), LOCK_UN: (True, True)}
-for number, (way, first, is_told, then) in enumerate(product(('', OTHER), left, (False, True), left)):
-    f, path = alone(str(number)), way + str(number)
+for number, (access, way, first, is_told, then) in enumerate(product(ACCESSES, ('', OTHER), left, (False, True), left)):
+    f, path = alone(str(number), access), way + str(number)
     flock(f, LOCK_EX); flock(f, first)
     if is_told: tell(f)
     else: assert free(path) == left[first], (way, first)
@@ -71,9 +72,12 @@ for number, (way, first, is_told, then) in enumerate(product(('', OTHER), left, 
 /// The home knows of the one when the other is taken.
 fn so_is_one_beside_a_lock_of_all_bytes(two: &Two<'_>) {
     let program = "
-f = alone('f')
-fcntl(f, F_OFD_SETLK, WHOLE); tell(f); flock(f, LOCK_EX)
-assert not may(OTHER + 'f', LOCK_SH) and not may(OTHER + 'f', LOCK_SH, lockf)";
+steps = [lambda f: (fcntl(f, F_OFD_SETLK, WHOLE), tell(f)), lambda f: flock(f, LOCK_EX)]
+for access in ACCESSES:
+    for order in (1, -1):
+        name = f'{access}.{order}'; f = alone(name, access)
+        for step in steps[::order]: step(f)
+        assert not may(OTHER + name, LOCK_SH) and not may(OTHER + name, LOCK_SH, lockf), name";
     sent_by(two, program);
 }
 

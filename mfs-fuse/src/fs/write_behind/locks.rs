@@ -140,7 +140,8 @@ impl WriteBehind {
 impl MountedFs {
     /// Takes or releases a lock here alone, if nobody else can want one on the file. Whether it did.
     pub(in crate::fs) fn lock_here(&self, handle: &Arc<Handle>, lock: Held) -> bool {
-        let Some(open) = handle.as_open().filter(|open| locks_here(open)) else { return false };
+        let open = handle.as_open().filter(|open| locks_here(open, lock.family));
+        let Some(open) = open else { return false };
         let cache = self.cache.node(open.node);
         let key = (open.node, open.home);
         let is_known = || lock.family == LockFamily::Range || !open.flocks_at_home.load(SeqCst);
@@ -161,8 +162,8 @@ impl MountedFs {
         let Some(handle) = self.handles.find(fh) else { return false };
         let Some(open) = handle.as_open() else { return false };
         let key = (open.node, open.home);
-        let is_alone = locks_here(open) && self.cache.behind.is_leased(key);
-        if !is_alone && !self.held_over.has(key, Some(owner)) {
+        let is_leased = open.writes_behind && self.cache.behind.is_leased(key);
+        if !is_leased && !self.held_over.has(key, Some(owner)) {
             return false;
         }
         let (family, by) = open.locks_by(asker, owner);
@@ -170,7 +171,7 @@ impl MountedFs {
         // Who that is is looked for if its home is ever told.
         let taking = Taking { pid: asker.tid, by, ..Taking::default() };
         let lock = Held { owner, family, kind, range, taking };
-        if is_alone {
+        if is_leased && locks_here(open, family) {
             self.lock_here(&handle, lock)
         } else {
             family == LockFamily::Range && self.lock_held_over(&handle, lock)
@@ -332,10 +333,11 @@ impl MountedFs {
     }
 }
 
-/// Whether the locks of an open may be unknown at home, which takes those of one owner through an open that may read; another
+/// Whether the locks of an open may be unknown at home, which takes the ranges of one owner through an open that may read; another
 /// it would have to open, and that waits for this lease. Those of a job leave the node with it. From then on nobody else uses
 /// what its home has open.
-fn locks_here(open: &OpenFile) -> bool {
+fn locks_here(open: &OpenFile, family: LockFamily) -> bool {
     let is_alone = || open.home_open().is_some_and(HomeOpen::is_alone);
-    open.writes_behind && open.access.reads() && open.job.is_none() && is_alone()
+    let needs_no_other = family == LockFamily::Flock || open.access.reads();
+    open.writes_behind && needs_no_other && open.job.is_none() && is_alone()
 }
