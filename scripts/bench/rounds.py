@@ -1087,6 +1087,25 @@ def rewrites(directory, _inputs):
     shutil.rmtree(place)
 
 
+def directories(directory, _inputs):
+    """Many directories beside each other, as mdtest(1) makes them, and caches for their buckets."""
+    def fill(name):
+        for number in range(4):
+            os.close(os.open(f"{name}/{number}", os.O_CREAT | os.O_WRONLY, 0o644))
+
+    os.chdir(place := tempfile.mkdtemp(dir=directory))
+    names = growth.names(500)
+    yield "make one of 500 directories", growth.each(os.mkdir, names)
+    for row in ("stat it", "the same again"):
+        yield row, growth.each(os.stat, names)
+    yield "remove it", growth.each(os.rmdir, names)
+    yield "make one as a lock, and remove it", growth.each(lambda name: (os.mkdir(name), os.rmdir(name)), ["lock"] * 500)
+    yield "make 500, then four files in each", growth.each(os.mkdir, names) + growth.each(fill, names)
+    yield "rsync -a of those", timed(["rsync", "-a", "--exclude=copy", ".", "copy"]) / len(names)
+    os.chdir("/")
+    shutil.rmtree(place)
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -1100,7 +1119,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
-    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks, "rewrites": rewrites}
+    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks, "rewrites": rewrites, "directories": directories}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]

@@ -358,7 +358,7 @@ operations! {
         /// The program does not have O_DIRECT, though the file may have been opened with that.
         buffered: bool,
         /// It has locks that the home does not know, and this version. Without the WRITE_BEHIND lease on that: ENOLCK.
-        locked: Option<DataVersion>,
+        locked: Option<Box<DataVersion>>,
     } -> Written(Written);
 
     /// A descriptor of the open file was closed: reports errors of writes, releases the owner's range

@@ -144,7 +144,7 @@ impl From<Operation> for Body {
                     returns: o.returns,
                     appends: o.appends,
                     buffered: o.buffered,
-                    locked: o.locked.map(Into::into),
+                    locked: o.locked.map(|known| (*known).into()),
                 })
             }
             Operation::Flush(o) => {
@@ -445,7 +445,7 @@ fn decode_on_open(body: Body) -> Result<Operation, Undecodable> {
                 returns,
                 appends,
                 buffered: o.buffered,
-                locked: o.locked.map(TryInto::try_into).transpose()?,
+                locked: o.locked.map(TryInto::try_into).transpose()?.map(Box::new),
             }
             .into()
         }

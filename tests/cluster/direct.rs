@@ -89,6 +89,29 @@ fn what_nobody_else_remembers_is_changed_without_a_message() {
 }
 
 #[test]
+fn so_are_many_directories_in_a_row_but_not_those_that_are_filled() {
+    let cluster = with_consent();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let direct = || n2.mount_figures()["mfs_mount_direct_operations_total"]["MakeDir"].as_u64();
+    let filled = "import os
+for n in range(20): os.mkdir(f'f{n}'); open(f'f{n}/file', 'x').close()";
+    n2.run(&format!("cd /mfs/n2/data/d && chmod 2777 . && chgrp 7 . && python3 -c \"{filled}\""));
+    assert_eq!(direct().unwrap_or(0), 0);
+    let many = "import os
+os.chdir('/mfs/n2/data/d'); os.setuid(1000); os.umask(0o027)
+def make(names):
+    for name in names: links = os.stat('.').st_nlink; os.mkdir(str(name)); assert os.stat('.').st_nlink == links + 1
+make(range(40)); print('begun', flush=True); input(); make(['last'])";
+    n2.run_paused(many, &[], || {
+        assert!(direct() > Some(20), "{}", n2.mount_figures());
+        // From now on another remembers the names, and is asked to forget them.
+        assert_eq!(n1.run("cd /mfs/n2/data/d && ls | wc -l; test ! -e last"), "60");
+    });
+    let shown = n1.run("cd /mfs/n2/data/d && stat -c '%a %u %g' [0-9]* last | uniq -c | xargs");
+    assert_eq!(shown, "41 2750 1000 7");
+}
+
+#[test]
 fn a_program_is_made_without_a_message_and_runs_nowhere_until_it_is_closed() {
     let cluster = with_consent();
     let (n1, n2) = (cluster.node(1), cluster.node(2));

@@ -2,7 +2,7 @@
 //! as nobody else remembers what they change, nobody need be asked to forget it.
 //!
 //! Names, attributes, and files that are written. Programs are started and made so, but not opened to be written: others may run them, which
-//! mfsd knows. Nor new directories: what is asked for in them is remembered from the first time on, which takes a lease.
+//! mfsd knows. Nor most new directories: what is asked for in them is remembered from the first time on, which takes a lease (`siblings`).
 
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ use super::acl;
 use super::backing::Origin;
 use super::cache::{Changing, NodeCache};
 use super::local::Local;
+use super::siblings::Siblings;
 use super::written::Written;
 
 /// Bits of a mode that let a file be run.
@@ -34,6 +35,7 @@ const RUNS: u16 = 0o111;
 #[derive(Debug, Default)]
 pub(super) struct Direct {
     inner: Mutex<Inner>,
+    siblings: Siblings,
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +96,9 @@ impl Local {
         operation: Operation,
         is_free: impl Fn(InodeNo) -> bool + Send + 'static,
     ) -> Result<Answered<Outcome>, Operation> {
+        if self.direct.siblings.wants_lease(origin.asker.tid, &operation) {
+            return Err(operation);
+        }
         let is_left = |file: &&FileId| {
             self.only_looks_at(file)
                 || !(self.serves(file) || self.export().is_known_elsewhere(file))
@@ -294,6 +299,7 @@ impl<'a> Touched<'a> {
         };
         Some(match operation {
             Operation::MakeNode(op) => files(&[&op.parent]),
+            Operation::MakeDir(op) => files(&[&op.parent]),
             Operation::MakeSymlink(op) => files(&[&op.parent]),
             Operation::Create(op) => files(&[&op.parent]),
             Operation::Open(op) if op.access.writes() => files(&[&op.file]),

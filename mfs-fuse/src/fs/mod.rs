@@ -79,6 +79,7 @@ mod root;
 pub mod selection;
 mod server_locks;
 mod share;
+mod siblings;
 mod signals;
 mod statuses;
 mod stretches;

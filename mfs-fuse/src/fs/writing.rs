@@ -161,7 +161,7 @@ impl MountedFs {
             returns: returning.is_some(),
             appends: Some(way.appends),
             buffered: !way.direct,
-            locked,
+            locked: locked.map(Box::new),
         };
         let cache = self.cache.node(open.node);
         let (stamp, own) = (cache.stamp(), self.change(open.node, open.home));

@@ -95,7 +95,7 @@ impl<T: Tree> Dispatch<T> {
     /// Whether a write counts on locks that only its client knows, and the lease that stood for them has not lasted. By now it may hold
     /// a later one.
     fn has_lost_locks(&self, session: &Session<T>, write: &Write) -> bool {
-        let Some(known) = write.locked else { return false };
+        let Some(&known) = write.locked.as_deref() else { return false };
         let Some(open) = session.opens.lock().find(write.open) else { return false };
         let target = Target { session, ino: T::file_of(&open).1, open };
         !self.coherence.may_store(session.id, target.ino)

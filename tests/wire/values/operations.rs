@@ -148,7 +148,7 @@ fn on_open() -> impl Strategy<Value = Operation> {
                         returns,
                         appends,
                         buffered,
-                        locked,
+                        locked: locked.map(Box::new),
                     }
                     .into()
                 }

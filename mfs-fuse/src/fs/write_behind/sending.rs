@@ -122,7 +122,7 @@ impl MountedFs {
         let mut locked = behind.locked(key).map(|_| known);
         loop {
             let known = Some(open.version_for(known));
-            let write = |write| op::Write { known, locked, ..write };
+            let write = |write| op::Write { known, locked: locked.map(Box::new), ..write };
             let leading = leading.iter().map(|pieces| write(write_of(last.open, pieces))).collect();
             let answers = write_all(open, leading, write(last.clone())).await;
             if !answers.iter().any(|answer| behind.is_refused(key, locked, &answer.result)) {
