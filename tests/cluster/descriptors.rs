@@ -14,12 +14,14 @@ fn on_both(program: &str) {
 fn a_user_who_writes_through_one_of_root_takes_set_id_bits_away() {
     on_both(
         "
-for change in ['os.write(f, data)', 'os.ftruncate(f, 1)', 'os.posix_fallocate(f, 0, 9999)', 'os.copy_file_range(f, f, 2, 0, 9)']:
+from itertools import product
+changes = ['os.write(f, data)', 'os.ftruncate(f, 1)', 'os.posix_fallocate(f, 0, 9999)', 'os.copy_file_range(f, f, 2, 0, 9)']
+for change, is_same in product(changes, (False, True)):
     os.mknod('f'); os.chmod('f', 0o4755); data = b'data'
-    own, f = os.open('f', os.O_RDWR), os.open('f', os.O_RDWR)
+    own = os.open('f', os.O_RDWR); f = os.dup(own) if is_same else os.open('f', os.O_RDWR)
     os.write(own, data); assert os.fstat(f).st_mode & 0o4000
     os.write(own, data); os.seteuid(1000); eval(change); os.seteuid(0)
-    assert os.fstat(f).st_mode & 0o7777 == 0o755, change
+    assert os.fstat(f).st_mode & 0o7777 == 0o755, (change, is_same)
     os.close(own); os.close(f); os.unlink('f')",
     );
 }

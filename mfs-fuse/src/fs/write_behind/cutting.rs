@@ -98,7 +98,7 @@ impl File {
     /// Adds a cut to what is about to be taken out. Whether something was written, up to there at least; `None` if it is to go alone.
     fn add_cut(
         &mut self,
-        handle: &Handle,
+        handle: &Arc<Handle>,
         size: u64,
         begin: impl FnOnce() -> Batch,
     ) -> Option<bool> {
@@ -108,9 +108,11 @@ impl File {
         // What was set would come after it. But root's sqlite gives each journal the owner that it has.
         let (uid, gid) = self.attr.as_ref().map(|attr| (attr.uid, attr.gid)).unzip();
         let harmless = [SetAttr::default(), SetAttr { uid, gid, ..SetAttr::default() }];
-        let batch = self.batch.as_mut().filter(|batch| {
-            harmless.contains(&batch.set) && HomeOpen::is_same_of(&batch.handle, handle)
-        })?;
+        // It is made with the rights of the open that was written through, and another may leave set-id bits.
+        let batch = self
+            .batch
+            .as_mut()
+            .filter(|batch| harmless.contains(&batch.set) && Arc::ptr_eq(&batch.handle, handle))?;
         (batch.set.size, batch.is_awaited) = (Some(size), true);
         Some(batch.parts.bytes() > 0 && size <= batch.parts.end())
     }
