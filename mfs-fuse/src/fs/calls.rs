@@ -43,6 +43,9 @@ const REMOVES_XATTR: [i64; 4] =
 const LOOKS: [i64; 5] =
     [libc::SYS_stat, libc::SYS_fstat, libc::SYS_lstat, libc::SYS_newfstatat, libc::SYS_statx];
 
+/// Those that ask whether a file may be used.
+const ACCESSES: [i64; 3] = [libc::SYS_access, libc::SYS_faccessat, libc::SYS_faccessat2];
+
 /// Those that set times, mode or owner by a name.
 const SETS: [i64; 9] = [
     libc::SYS_utime,
@@ -158,7 +161,11 @@ impl Asker {
     /// Whether others can list the directory in which the thread looks up a name: not if it may change that (fs/namei.c).
     /// `false` also where it cannot be read.
     pub fn shares_directory(self) -> bool {
-        self.only_looks() || self.waits_in().is_some_and(|line| opens_what_is_there(&line))
+        let only_finds = |line: String| {
+            opens_what_is_there(&line)
+                || system_call(&line).is_some_and(|(call, _)| ACCESSES.contains(&call))
+        };
+        self.only_looks() || self.waits_in().is_some_and(only_finds)
     }
 
     /// Whether the thread has found the file by a path, in a system call that looks it up once more after ESTALE.
