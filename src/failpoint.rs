@@ -48,6 +48,8 @@ pub enum Point {
     Drop,
     /// A mount is about to have the kernel ask again for attributes, on a thread of its own.
     Tell,
+    /// A mount is about to tell the kernel of the names that it misses in a directory, on a thread of its own.
+    Expire,
     /// A mount opens a file of its own to preload it, and is about to answer itself.
     Preload,
     /// A mount has taken a request for attributes; the operation is `Own` if one of its threads waits for those of a file.
@@ -159,7 +161,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 22] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -175,6 +177,7 @@ impl Point {
         Self::Found,
         Self::Drop,
         Self::Tell,
+        Self::Expire,
         Self::Preload,
         Self::GetAttr,
         Self::ReadLink,
@@ -212,6 +215,7 @@ impl fmt::Display for Point {
             Self::Found => "found",
             Self::Drop => "drop",
             Self::Tell => "tell",
+            Self::Expire => "expire",
             Self::Preload => "preload",
             Self::GetAttr => "getattr",
             Self::ReadLink => "readlink",

@@ -63,6 +63,22 @@ os.stat('/mfs/n1/data/d/7')\"",
     assert!(maker.wait().expect("it is a child").success());
 }
 
+/// A thread that was sent back in the first directory could not be in the second.
+#[test]
+fn who_asks_for_access_finds_what_has_come_though_the_kernel_is_told_late() {
+    let cluster = with_directory(2);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    n2.remount("dfsa=1", &["expire@1=lag,expire@2=lag"; 5]);
+    n1.run("mkdir /data/d/a /data/d/b && sleep 1.1");
+    let program = "import os, time
+os.chdir('/mfs/n1/data/d')
+for name in 'ab' * 50: assert not os.listdir(name) and not os.access(name + '/x', os.F_OK); time.sleep(0.02)
+print('begun', flush=True); input()
+print([os.access(name + '/x', os.F_OK) for name in 'ab'])";
+    let make = || drop(n1.run("cd /mfs/n1/data/d && touch a/x b/x"));
+    assert_eq!(n2.run_paused(program, &[], make), "[True, True]");
+}
+
 /// setxattr(2) locks a directory before the kernel asks for its attributes.
 #[test]
 fn who_has_locked_a_directory_himself_is_not_refused() {

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use mfs::clock::{self, since_boot};
+use mfs::failpoint::{self, Point};
 use mfs::types::{Attr, Errno, FileName, InodeNo};
 
 use super::cache::{OldAbsences, Reached};
@@ -100,6 +101,7 @@ impl MountedFs {
         if let Some((names, doing)) = task {
             let pages = Arc::clone(&self.cache.pages);
             tokio::task::spawn_blocking(move || {
+                failpoint::reach(Point::Expire, || "");
                 pages.expire(&names.into_iter().map(|name| (ino, name)).collect::<Vec<_>>());
                 cache.end_absences(ino);
                 drop(doing);
