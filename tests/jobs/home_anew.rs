@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use mfs_tests::{Setup, eventually, pause};
 
+use super::held_up::HeldUp;
 use super::moving::LONG;
-use super::post_copy::{begin_parent, drains, nothing_is_left};
+use super::post_copy::{begin_parent, nothing_is_left};
 use super::{jobs, text};
 
 /// Longer than a node keeps a job without a word of its home.
@@ -17,9 +18,9 @@ const LONG_WITHOUT_HOME: Duration = Duration::from_secs(130);
 fn memory_follows_although_the_home_begins_anew() {
     let cluster = Setup::nodes(3).up();
     let (n1, n2, n3) = (cluster.node(1), cluster.node(2), cluster.node(3));
+    let held_up = HeldUp::after(n3, 32);
     let job = begin_parent(&cluster);
-    let migrate = drains(&job);
-    n3.run("kill -STOP $(pgrep -f 'criu lazy-page[s]')");
+    let migrate = held_up.takes(&job);
     // Twice: who has the memory is known on.
     for _ in 0..2 {
         n1.kill_daemon();
@@ -28,9 +29,10 @@ fn memory_follows_although_the_home_begins_anew() {
     }
     migrate.wait_with_output().expect("it was started");
     pause(LONG_WITHOUT_HOME);
-    n3.run("kill -CONT $(pgrep -f 'criu lazy-page[s]')");
+    held_up.goes_on();
     // Nobody needs the old node when all has come.
-    let is_there = || n2.try_run("pgrep -f '/data/program.p[y]'").status.success();
+    let is_there = || n2.try_run("pgrep -x parent").status.success();
+    assert!(is_there(), "its memory waits there");
     eventually("no process is left there", LONG, || !is_there());
     n1.run("touch /data/fork /data/look");
     let output = job.end();

@@ -8,6 +8,7 @@ mod data;
 mod detached;
 mod dfsa;
 mod groups;
+mod held_up;
 mod home_anew;
 mod hostile;
 mod lend;

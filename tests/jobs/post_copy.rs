@@ -1,11 +1,13 @@
 //! Jobs with large memories, which follow when they run at their new node already.
 
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
-use mfs_tests::{Cluster, Node, Setup, eventually};
+use mfs_tests::{Cluster, Node, Setup, eventually, pause};
 use serde_json::Value;
 
+use super::held_up::HeldUp;
 use super::moving::{LONG, Moving};
 use super::{jobs, text};
 
@@ -234,24 +236,21 @@ fn an_ordinary_users_memory_follows() {
     is_fine(job);
 }
 
-/// Has the job move to n3, and waits until its memory follows.
-pub(super) fn drains(job: &Moving<'_>) -> std::process::Child {
-    let mut migrate = job.n1.command("sh");
-    migrate.args(["-c", &format!("timeout 120 mfs migrate {} n3 2>&1", job.id)]);
-    let migrate = migrate.stdout(std::process::Stdio::piped()).spawn().expect("it starts");
-    eventually("it runs there", LONG, || {
-        let job = &jobs(job.n1)[0];
-        job["node"] == "n3" && job["state"] == "moving"
-    });
-    migrate
-}
-
 #[test]
 fn guests_are_expelled_when_their_memory_has_left_too() {
     let cluster = Setup::nodes(3).up();
+    let held_up = HeldUp::after(cluster.node(3), 32);
     let job = begin_parent(&cluster);
-    let migrate = drains(&job);
-    let said = cluster.node(2).run("timeout 120 mfs expel");
+    let migrate = held_up.takes(&job);
+    let mut expel = cluster.node(2).command("timeout");
+    let expel = expel.args(["120", "mfs", "expel"]).stdout(Stdio::piped()).spawn();
+    let mut expel = expel.expect("it starts");
+    pause(Duration::from_secs(2));
+    assert_eq!(expel.try_wait().expect("it was started"), None, "it waits for the memory");
+    held_up.goes_on();
+    let expelled = expel.wait_with_output().expect("it was started");
+    assert!(expelled.status.success(), "{expelled:?}");
+    let said = text(&expelled.stdout);
     assert!(said.contains(&format!("job {} runs on node n3 now", job.id)), "{said}");
     cluster.node(2).kill();
     assert!(migrate.wait_with_output().expect("it was started").status.success());
@@ -265,9 +264,11 @@ fn a_job_is_lost_with_the_memory_that_does_not_follow() {
     let cluster = Setup::nodes(3).up();
     for goes in [2, 3] {
         cluster.node(1).run("rm -f /data/ready");
-        let job = begin(&cluster, 300);
-        let migrate = drains(&job);
+        let held_up = HeldUp::after(cluster.node(3), 32);
+        let job = begin(&cluster, 100);
+        let migrate = held_up.takes(&job);
         cluster.node(goes).kill_daemon();
+        held_up.goes_on();
         let told = migrate.wait_with_output().expect("it was started");
         assert!(text(&told.stdout).contains("is lost"), "{}", text(&told.stdout));
         assert_eq!(told.status.code(), Some(1));
@@ -286,72 +287,64 @@ fn a_job_is_lost_with_the_memory_that_does_not_follow() {
 }
 
 /// A large memory at rest. Begins a child when it is told to, which looks at the memory when it is told to.
+/// Until then neither needs anything that follows: the rest of their memory is locked, and so goes with the images.
 const PARENT: &str = r#"
-import os, sys, time
-size = 300 << 20
-memory = bytearray(b"x") * size
-def await_file(name):
-    while not os.path.exists("/data/" + name): time.sleep(0.01)
-def look(above, below):
-    for at in range(above - 4096, below, -4096):
-        if memory[at] != ord("x"): os.write(1, b"other memory\n"); break
-open("/data/ready", "w").close()
-await_file("fork")
-if os.fork() == 0:
-    await_file("ready"); look(size, size - (1 << 20)); os.write(1, b"") # what it needs for that is there
-    open("/data/child", "w").close()
-    await_file("look")
-    look(size - (1 << 20), 0)
-    os._exit(0)
-os.wait(); sys.exit(9)
+#include <fcntl.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+static void await(const char *name) { while (access(name, F_OK)) usleep(10000); }
+int main(void) {
+    if (mlockall(MCL_CURRENT)) return 1;
+    size_t size = 100 << 20;
+    char *memory = memset(mmap(0, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0), 'x', size);
+    close(creat("/data/ready", 0644));
+    await("/data/fork");
+    if (fork() == 0) {
+        close(creat("/data/child", 0644));
+        await("/data/look");
+        while (size) if (memory[--size] != 'x') _exit(write(1, "other memory\n", 13));
+        _exit(0);
+    }
+    int status;
+    return wait(&status) > 0 && status == 0 ? 9 : 2;
+}
 "#;
 
 /// Begins it on n2.
 pub(super) fn begin_parent(cluster: &Cluster) -> Moving<'_> {
-    cluster.node(1).run(&format!("cat >/data/program.py <<'EOF'\n{PARENT}\nEOF"));
-    Moving::begin(cluster, "exec python3 /data/program.py")
+    cluster.node(1).run(&format!("gcc -o /data/parent -x c - <<'EOF'\n{PARENT}\nEOF"));
+    Moving::begin(cluster, "exec /data/parent")
 }
 
 #[test]
 fn a_child_never_sees_other_memory_when_the_rest_does_not_come() {
-    assert!((0..3).any(|_| child_waits_for_the_rest()), "all had come before there was a child");
-}
-
-/// `false` if there was no rest any more: the child needs some of the memory itself, so that cannot be held up until it is there.
-fn child_waits_for_the_rest() -> bool {
     let cluster = Setup::nodes(3).up();
     let (n1, n3) = (cluster.node(1), cluster.node(3));
+    let held_up = HeldUp::after(n3, 32);
     let job = begin_parent(&cluster);
-    let migrate = drains(&job);
+    let migrate = held_up.takes(&job);
     n1.run("touch /data/fork");
     eventually("it has a child", LONG, || n1.path("/data/child").exists());
-    // A process beside whoever keeps the job holds what it waits through, of the child, too; then nobody ends the job for a
-    // while.
-    let said = n3.run(
-        "keeper=$(pgrep -f 'mfs-init kee[p]'); pager=$(pgrep -f 'criu lazy-page[s]')
-         holder=$(pgrep -f 'mfs-init hol[d]'); held() { ls -l /proc/$1/fd | grep -c userfaultfd; }
-         for _ in $(seq 500); do
-           pgrep -f 'criu lazy-page[s]' >/dev/null || { echo over; exit; }
-           [ $(held $holder) = $(held $pager) ] && [ $(held $pager) -ge 2 ] && break; sleep 0.01
-         done
-         [ $(held $holder) -ge 2 ]
-         kill -STOP $keeper; kill -KILL $pager",
-    );
-    n1.run("touch /data/look; sleep 1");
-    if said == "over" {
-        assert!(migrate.wait_with_output().expect("it was started").status.success());
-        let output = job.end();
-        assert_eq!((text(&output.stdout), output.status.code()), (String::new(), Some(9)));
-        return false;
-    }
-    let left = n3.run("pgrep -c -x python3");
-    n3.run("kill -CONT $(pgrep -f 'mfs-init kee[p]')");
-    assert_eq!(left, "2", "the child waits, too");
+    let [keeper, holder, pager] = ["mfs-init kee[p]", "mfs-init hol[d]", "criu lazy-page[s]"]
+        .map(|words| n3.run(&format!("pgrep -f '{words}'")));
+    // A process beside whoever keeps the job holds what it waits through, of the child, too.
+    let held = |by| n3.run(&format!("ls -l /proc/{by}/fd | grep -c userfaultfd"));
+    eventually("all are held", LONG, || held(&holder) == held(&pager));
+    // Then nobody ends the job for a while.
+    n3.run(&format!("kill -STOP {keeper} && kill -KILL {pager}"));
+    eventually("CRIU is gone", LONG, || n3.run(&format!("ps -o state= {pager}")) == "Z");
+    n1.run("touch /data/look");
+    // Blocked, and in no system call (proc_pid_syscall(5)).
+    let waits = "grep -q '^-1 ' /proc/$(pgrep -n -x parent)/syscall";
+    eventually("the child waits, too", LONG, || n3.try_run(waits).status.success());
+    assert_eq!(n3.run("pgrep -c -x parent"), "2");
+    n3.run(&format!("kill -CONT {keeper}"));
     let told = migrate.wait_with_output().expect("it was started");
     assert!(text(&told.stdout).contains("the rest of its memory did not come"));
     let output = job.command.wait_with_output().expect("it was started");
     assert_eq!((text(&output.stdout), output.status.code()), (String::new(), Some(137)));
-    true
 }
 
 /// Small processes beside a large one, which change their memory when they are told to.
@@ -385,15 +378,15 @@ fn a_process_that_has_its_memory_changes_it_while_that_of_others_follows() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);
     n1.run(&format!("cat >/data/program.py <<'EOF'\n{FAMILY}\nEOF"));
+    let held_up = HeldUp::after(cluster.node(3), 440);
     let job = Moving::begin(&cluster, "exec python3 /data/program.py");
-    let migrate = drains(&job);
+    let migrate = held_up.takes(&job);
     let waits = "pager=$(pgrep -f 'criu lazy-page[s]')
         until [ $(ls -l /proc/$pager/fd | grep -c userfaultfd) = 1 ]; do sleep 0.01; done";
     cluster.node(3).run(waits);
-    cluster.node(2).stop();
     n1.run("touch /data/go");
     eventually("they have", LONG, || n1.try_run("ls /data/gone.*").stdout.lines().count() == 2);
-    cluster.node(2).start();
+    held_up.goes_on();
     let told = migrate.wait_with_output().expect("it was started");
     assert!(told.status.success(), "{told:?}");
     is_fine(job);
@@ -402,8 +395,9 @@ fn a_process_that_has_its_memory_changes_it_while_that_of_others_follows() {
 #[test]
 fn a_job_is_lost_with_who_gives_it_its_memory() {
     let cluster = Setup::nodes(3).up();
-    let job = begin(&cluster, 300);
-    let migrate = drains(&job);
+    let held_up = HeldUp::after(cluster.node(3), 32);
+    let job = begin(&cluster, 100);
+    let migrate = held_up.takes(&job);
     cluster.node(3).run("kill -KILL $(pgrep -f 'criu lazy-page[s]')");
     let told = migrate.wait_with_output().expect("it was started");
     assert!(text(&told.stdout).contains("the rest of its memory did not come"));
