@@ -190,6 +190,31 @@ fn what_may_be_repeated_is_done() {
     }
 }
 
+/// ftruncate(2) goes home in one message with what was written before it: both are made, in their order.
+#[test]
+fn a_write_that_has_a_size_is_done() {
+    let cluster = Setup::nodes(2).mounted(PATIENT).keeping().up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    let program = "import os
+for name in os.listdir():
+    f = os.open(name, os.O_RDWR); os.write(f, b'new text'); os.ftruncate(f, 3); os.close(f)";
+    for point in ["apply", "applied", "reply", "replied"] {
+        n2.kill_daemon();
+        n2.run(&format!("mkdir /data/{point} && cd /data/{point} && for f in $(seq 30); do echo what was there >$f; done"));
+        n2.start_failing(&format!("{point}:Write@21=kill"));
+        let line = format!("cd /mfs/n2/data/{point} && python3 -I -c \"{program}\"");
+        let before = n1.sent("SetAttributes");
+        let mut worker = n1.command("sh").args(["-c", &line]).spawn().expect("it starts");
+        gone(n2);
+        // A program that loses its processor between the two may have its bytes sent first.
+        let alone = n1.sent("SetAttributes") - before;
+        assert!(alone < 10, "{point}: {alone} of 21 sizes have not gone with their writes");
+        n2.start();
+        assert!(worker.wait().expect("it is a child").success(), "{point}");
+        assert_eq!(n2.run(&format!("cat /data/{point}/*")), "new".repeat(30), "{point}");
+    }
+}
+
 /// Killed before or after it has written down who may hold leases, mfsd grants and recalls as it should.
 #[test]
 fn a_kill_around_the_journal_of_leases_is_survived() {
