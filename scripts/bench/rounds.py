@@ -1106,6 +1106,18 @@ def directories(directory, _inputs):
     shutil.rmtree(place)
 
 
+def finds(directory, _inputs):
+    """Files of a large directory are used by their names, without a stat or an open."""
+    names = [f"{directory}/{name}" for name in growth.names(5000)]
+    for name in names if not os.listdir(directory) else []:
+        Path(name).touch()
+    for row, act in [("access", lambda name: os.access(name, os.R_OK)), ("listxattr", os.listxattr)]:
+        cool(directory)
+        yield f"{row} of one of 5,000 files, client cold", growth.each(act, names)
+    cool(directory)
+    yield "realpath(1) of it, client cold", timed(["realpath", *names]) / len(names)
+
+
 def mounts(directory, _inputs):
     """A file system for each user, as /home has with ZFS."""
     cool(directory)
@@ -1119,7 +1131,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
-    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks, "rewrites": rewrites, "directories": directories}
+    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks, "rewrites": rewrites, "directories": directories, "finds": finds}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
