@@ -63,20 +63,43 @@ os.stat('/mfs/n1/data/d/7')\"",
     assert!(maker.wait().expect("it is a child").success());
 }
 
+/// Each way has a thread and two directories of its own; prints those that miss `x` when it has come.
+const FINDERS: &str = "import ctypes, errno, os, threading, time
+libc = ctypes.CDLL(None, use_errno=True)
+def checked(result):
+    if result < 0: raise OSError(ctypes.get_errno(), '')
+ways = dict(
+    access=lambda path: checked(libc.access(path.encode(), os.F_OK)),
+    watch=lambda path: checked(libc.inotify_add_watch(watches, path.encode(), 2)),
+    execve=lambda path: os.execv(path, ['x']), getxattr=lambda path: os.getxattr(path, 'user.x'),
+    listxattr=os.listxattr, readlink=os.readlink, chdir=os.chdir, chroot=os.chroot, statfs=os.statvfs)
+watches, missed = libc.inotify_init(), []
+directories = {way: [f'/mfs/n1/data/d/{way}-{n}' for n in (1, 2)] for way in ways}
+for both in directories.values(): [os.mkdir(directory) for directory in both]
+time.sleep(1.1)
+for _ in range(50):
+    for directory in sum(directories.values(), []): assert not os.listdir(directory) and not os.access(directory + '/x', os.F_OK)
+    time.sleep(0.02)
+def find(way):
+    for directory in directories[way]:
+        try: ways[way](directory + '/x')
+        except OSError as error: missed.extend([way] * (error.errno in (errno.ENOENT, errno.ESTALE)))
+print('begun', flush=True); input()
+threads = [threading.Thread(target=find, args=[way]) for way in ways]
+[thread.start() for thread in threads]; [thread.join() for thread in threads]
+print(sorted(missed))";
+
 /// A thread that was sent back in the first directory could not be in the second.
 #[test]
-fn who_asks_for_access_finds_what_has_come_though_the_kernel_is_told_late() {
+fn who_only_looks_for_a_name_finds_what_has_come_though_the_kernel_is_told_late() {
     let cluster = with_directory(2);
     let (n1, n2) = (cluster.node(1), cluster.node(2));
-    n2.remount("dfsa=1", &["expire@1=lag,expire@2=lag"; 5]);
-    n1.run("mkdir /data/d/a /data/d/b && sleep 1.1");
-    let program = "import os, time
-os.chdir('/mfs/n1/data/d')
-for name in 'ab' * 50: assert not os.listdir(name) and not os.access(name + '/x', os.F_OK); time.sleep(0.02)
-print('begun', flush=True); input()
-print([os.access(name + '/x', os.F_OK) for name in 'ab'])";
-    let make = || drop(n1.run("cd /mfs/n1/data/d && touch a/x b/x"));
-    assert_eq!(n2.run_paused(program, &[], make), "[True, True]");
+    let late = (1..=18).map(|turn| format!("expire@{turn}=lag")).collect::<Vec<_>>().join(",");
+    n2.remount("dfsa=1", &[&*late; 5]);
+    let make = || drop(n1.run("cd /mfs/n1/data/d && for name in *; do : >$name/x; done"));
+    assert_eq!(n2.run_paused(FINDERS, &[], make), "[]");
+    // Else the kernel has missed no name by itself. It does for 5 s only, so a slow run need not have all.
+    n2.run("grep -q 'fail point expire' /run/mfs/mfs-fuse.log");
 }
 
 /// setxattr(2) locks a directory before the kernel asks for its attributes.

@@ -43,8 +43,24 @@ const REMOVES_XATTR: [i64; 4] =
 const LOOKS: [i64; 5] =
     [libc::SYS_stat, libc::SYS_fstat, libc::SYS_lstat, libc::SYS_newfstatat, libc::SYS_statx];
 
-/// Those that ask whether a file may be used.
-const ACCESSES: [i64; 3] = [libc::SYS_access, libc::SYS_faccessat, libc::SYS_faccessat2];
+/// Others that follow a path and lock no directory for themselves alone (Documentation/filesystems/locking.rst).
+const FINDS: [i64; 15] = [
+    libc::SYS_access,
+    libc::SYS_faccessat,
+    libc::SYS_faccessat2,
+    libc::SYS_readlink,
+    libc::SYS_readlinkat,
+    libc::SYS_chdir,
+    libc::SYS_chroot,
+    libc::SYS_execve,
+    libc::SYS_execveat,
+    libc::SYS_statfs,
+    libc::SYS_getxattr,
+    libc::SYS_lgetxattr,
+    libc::SYS_listxattr,
+    libc::SYS_llistxattr,
+    libc::SYS_inotify_add_watch,
+];
 
 /// Those that set times, mode or owner by a name.
 const SETS: [i64; 9] = [
@@ -163,7 +179,7 @@ impl Asker {
     pub fn shares_directory(self) -> bool {
         let only_finds = |line: String| {
             opens_what_is_there(&line)
-                || system_call(&line).is_some_and(|(call, _)| ACCESSES.contains(&call))
+                || system_call(&line).is_some_and(|(call, _)| FINDS.contains(&call))
         };
         self.only_looks() || self.waits_in().is_some_and(only_finds)
     }

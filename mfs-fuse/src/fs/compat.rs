@@ -69,6 +69,7 @@ const fn native(number: i64) -> i64 {
         236 => libc::SYS_lremovexattr,
         237 => libc::SYS_fremovexattr,
         271 => libc::SYS_utimes,
+        292 => libc::SYS_inotify_add_watch,
         295 => libc::SYS_openat,
         296 => libc::SYS_mkdirat,
         297 => libc::SYS_mknodat,
