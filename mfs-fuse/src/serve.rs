@@ -1,5 +1,6 @@
 //! The daemon of a mount: puts the parts together, serves until the mount is gone, and clears up.
 
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -72,7 +73,7 @@ pub fn serve(mut config: MountConfig, ready: &mut dyn FnMut()) -> anyhow::Result
     }
     runtime.spawn(look_at_leases(fs.clone(), mount.guardian(), looks));
     runtime.spawn(reports::traffic(fs.clone(), config.runtime.clone()));
-    runtime.spawn(detach_on_signal(mount.own().clone()));
+    runtime.spawn(detach_on_signal(mount.own()));
     let (heard, first_word) = tokio::sync::oneshot::channel();
     runtime.spawn(Follower::new(fs.clone(), config.clone()).run(heard));
     // With mfsd at hand, who mounts finds the nodes there; without it nothing is waited for.
@@ -127,7 +128,7 @@ async fn say_farewell(fs: Arc<MountedFs>) {
 }
 
 /// Whoever ends the daemon wants the mount to go: it goes when its last user does.
-async fn detach_on_signal(own: OwnMount) {
+async fn detach_on_signal((own, device): (OwnMount, Arc<OwnedFd>)) {
     let (Ok(mut terminate), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
@@ -139,7 +140,7 @@ async fn detach_on_signal(own: OwnMount) {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        if !own.is_in_place() {
+        if !own.is_in_place(&device) {
             tracing::info!("not at its mount point any more: what is there now stays");
             continue;
         }

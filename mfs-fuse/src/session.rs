@@ -79,6 +79,7 @@ pub struct Place<'a> {
 #[derive(Debug)]
 pub struct KernelMount {
     own: OwnMount,
+    device: Arc<OwnedFd>,
     readers: JoinHandle<io::Result<()>>,
     guardian: Option<Arc<Guardian>>,
     takes_backing_files: bool,
@@ -284,7 +285,8 @@ impl KernelMount {
         config.n_threads = Some(readers);
         config.clone_fd = true;
         let guardian = place.guarded.then(|| guardian(&device, &own)).flatten();
-        let other = device.try_clone().map_err(MountError::Device).map_err(detach)?;
+        let copy = || device.try_clone().map_err(MountError::Device).map_err(detach);
+        let (other, watched) = (copy()?, Arc::new(copy()?));
         let contained = Contained(inner, Readers::new(readers, Escort::new(place.escort)));
         let session = Session::from_fd(contained, device, SessionACL::All, config)
             .map_err(MountError::Handshake)
@@ -296,7 +298,7 @@ impl KernelMount {
             .spawn(move || session.run())
             .map_err(MountError::Threads)
             .map_err(detach)?;
-        Ok(Self { own, readers, guardian, takes_backing_files: false })
+        Ok(Self { own, device: watched, readers, guardian, takes_backing_files: false })
     }
 
     /// Whether the kernel may be given local files: they were wanted, it has passthrough (Linux 6.9), and the mount is not `sync`.
@@ -323,9 +325,9 @@ impl KernelMount {
         }
     }
 
-    /// Where it is mounted.
-    pub(crate) const fn own(&self) -> &OwnMount {
-        &self.own
+    /// Where it is mounted, and its /dev/fuse.
+    pub(crate) fn own(&self) -> (OwnMount, Arc<OwnedFd>) {
+        (self.own.clone(), Arc::clone(&self.device))
     }
 }
 

@@ -11,10 +11,11 @@ use std::ffi::OsStr;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use mfs::types::InodeNo;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, RawDir, StatxFlags};
 use rustix::io::Errno;
 
@@ -47,9 +48,10 @@ impl OwnMount {
         Ok(Self { mountpoint: mountpoint.to_owned(), connection })
     }
 
-    /// Whether the mount point leads to this mount still.
-    pub(crate) fn is_in_place(&self) -> bool {
-        self.has(&self.mountpoint)
+    /// Whether the mount point leads to this mount still, whose /dev/fuse is `device`.
+    pub(crate) fn is_in_place(&self, device: impl AsFd) -> bool {
+        // In this order: the next mount there mostly gets the same number, but only when this one has ended.
+        self.has(&self.mountpoint) && !has_ended(device)
     }
 
     /// Has the kernel ask how long the file with this number is; says what it takes that to be then.
@@ -149,6 +151,12 @@ impl OwnMount {
     fn has(&self, path: &Path) -> bool {
         device(path).is_ok_and(|device| device == (0, self.connection))
     }
+}
+
+/// Whether the connection behind this /dev/fuse is over (fs/fuse/dev.c, `fuse_dev_poll`). `true` also where that cannot be told.
+pub(crate) fn has_ended(device: impl AsFd) -> bool {
+    let mut device = [PollFd::new(&device, PollFlags::ERR)];
+    rustix::io::retry_on_intr(|| poll(&mut device, Some(&Timespec::default()))) != Ok(0)
 }
 
 /// Does `work` on a new thread that has none of the process's descriptors, and whose number `opens` is told first.
