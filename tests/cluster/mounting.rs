@@ -33,6 +33,22 @@ fn the_line_of_fstab_behaves_as_for_any_file_system() {
 }
 
 #[test]
+fn of_several_who_mount_at_once_one_does() {
+    let cluster = Setup::nodes(1).up();
+    let n1 = cluster.node(1);
+    // One that stays in the foreground holds nobody up either.
+    n1.run("mkdir /m; mount.mfs mfs /m --foreground >/dev/null 2>&1 & until test -e /m/n1; do sleep 0.02; done");
+    for _ in 0..10 {
+        let said = n1.run(
+            "umount /mfs; for _ in $(seq 6); do echo \"$(mount /mfs 2>&1; echo $?)\" & done; wait",
+        );
+        assert_eq!(n1.run("grep -c ' /mfs ' /proc/mounts"), "1");
+        assert_eq!(said.lines().filter(|line| *line == "0").count(), 1, "{said}");
+        assert_eq!(said.matches("mounted already").count(), 5, "{said}");
+    }
+}
+
+#[test]
 fn what_is_wrong_is_said() {
     let cluster = Setup::nodes(1).up();
     let n1 = cluster.node(1);

@@ -28,14 +28,16 @@ pub(super) enum Role {
 /// Tells the caller how the mount went. Dropped without a word it tells that the daemon died.
 pub(super) struct Herald {
     pipe: Option<PipeWriter>,
+    /// The turn to mount, where there is no caller to keep it.
+    turn: Option<File>,
 }
 
 // === impl Herald ===
 
 impl Herald {
-    /// Of a process that stayed in the foreground: nobody waits.
-    pub(super) fn silent() -> Self {
-        Self { pipe: None }
+    /// Of a process that stayed in the foreground: nobody waits but who is to mount after this `turn`.
+    pub(super) fn silent(turn: Option<File>) -> Self {
+        Self { pipe: None, turn }
     }
 
     /// The mount answers: lets the caller go.
@@ -49,6 +51,7 @@ impl Herald {
     }
 
     fn tell(&mut self, what: u8, why: &str) {
+        self.turn = None;
         if let Some(mut pipe) = self.pipe.take() {
             let mut message = vec![what];
             message.extend_from_slice(why.as_bytes());
@@ -58,11 +61,12 @@ impl Herald {
     }
 }
 
-/// Splits off the daemon. `log` is where its standard error goes where there is no journal.
+/// Splits off the daemon. `log` is where its standard error goes where there is no journal. The caller keeps the `turn` to mount until
+/// he is told how it went.
 ///
 /// # Errors
 /// The daemon could not be split off, or the process has other threads already.
-pub(super) fn daemonize(log: &Path) -> io::Result<Role> {
+pub(super) fn daemonize(log: &Path, turn: Option<File>) -> io::Result<Role> {
     let threads = std::fs::read_dir("/proc/self/task")?.count();
     if threads != 1 {
         return Err(io::Error::other(format!("{threads} threads run before the fork")));
@@ -83,7 +87,7 @@ pub(super) fn daemonize(log: &Path) -> io::Result<Role> {
             }))
         }
         Side::Child => {
-            drop(reader);
+            drop((reader, turn));
             rustix::process::setsid()?;
             // While it leads its session.
             mfs::process::take_precedence();
@@ -109,7 +113,7 @@ fn become_daemon(writer: PipeWriter, log: &Path) -> io::Result<Herald> {
     rustix::stdio::dup2_stderr(&errors)?;
     drop((null, errors));
     let pipe = sys::keep_only(writer.into())?;
-    Ok(Herald { pipe: Some(pipe.into()) })
+    Ok(Herald { pipe: Some(pipe.into()), turn: None })
 }
 
 fn open_log(log: &Path) -> io::Result<File> {

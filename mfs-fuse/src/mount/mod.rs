@@ -84,6 +84,7 @@ fn fail(failure: &Failure) -> ExitCode {
 fn mount(request: MountRequest, filter: &str, sink: Sink, serve: Serve) -> Result<(), Failure> {
     let MountRequest { mut config, mistaken, fake, foreground } = request;
     check_machine()?;
+    let turn = (!fake).then(|| mountpoint::await_turn(&config.runtime)).flatten();
     if mistaken && mountpoint::is_mounted(&config.mountpoint) {
         // What `mount -a` would have found out itself, had it understood the source.
         if io::stderr().is_terminal() {
@@ -97,12 +98,12 @@ fn mount(request: MountRequest, filter: &str, sink: Sink, serve: Serve) -> Resul
         return Ok(());
     }
     if foreground {
-        return daemon(config, Herald::silent(), filter, sink, serve)
+        return daemon(config, Herald::silent(turn), filter, sink, serve)
             .map_err(|error| Failure { status: MOUNT_FAILED, why: format!("{error:#}") });
     }
     let socket = paths::socket(&config.runtime);
     let log_file = config.runtime.join("mfs-fuse.log");
-    let role = daemonize::daemonize(&log_file).map_err(|error| Failure {
+    let role = daemonize::daemonize(&log_file, turn).map_err(|error| Failure {
         status: SYSTEM_ERROR,
         why: format!("the daemon of the mount could not be started: {error}"),
     })?;

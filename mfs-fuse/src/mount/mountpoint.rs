@@ -1,9 +1,13 @@
 //! The place of a mount: is it a directory, and what is mounted there already.
 
+use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
+
+use mfs::config::paths;
 
 use crate::session::FILE_SYSTEM_TYPE;
 
@@ -15,6 +19,16 @@ const PATIENCE: Duration = Duration::from_secs(2);
 struct Line {
     mountpoint: PathBuf,
     file_system_type: String,
+}
+
+/// Waits until nobody else is mounting; nobody does while the file is open. The kernel would put one mount on the other, and
+/// each daemon might take the upper one for its own. `None` where the runtime directory cannot be written: it is mounted all the same.
+pub(super) fn await_turn(runtime: &Path) -> Option<File> {
+    paths::make_runtime(runtime).ok()?;
+    // Whoever could open it could keep root from mounting.
+    let lock =
+        File::options().create(true).append(true).mode(0o600).open(runtime.join("mount.lock"));
+    lock.ok().filter(|lock| lock.lock().is_ok())
 }
 
 /// Makes a place ready: an existing directory without a living mfs mount. What a daemon that died left
