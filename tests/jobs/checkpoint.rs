@@ -119,6 +119,25 @@ fn images_are_made_although_the_word_for_the_first_is_lost() {
 }
 
 #[test]
+fn a_command_that_has_stopped_with_its_job_goes_on_with_an_earlier_image() {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    let job = Kept::begin_as(&cluster, "", "5", super::stops::PROGRAM);
+    eventually("there is an image", LONG, || job.shown()["checkpoint_age_s"].is_u64());
+    n1.run(&format!("mfs kill -s STOP {}", job.id));
+    let is_stopped = || n1.run("ps -o state= $(pgrep -f '^mfs run')") == "T";
+    eventually("its command stops", LONG, is_stopped);
+    cluster.node(2).kill();
+    job.is_restarted(1);
+    // On a slow machine there was time for one more image.
+    if job.shown()["state"] == "stopped" {
+        n1.run(&format!("mfs kill -s CONT {}", job.id));
+    }
+    eventually("its command goes on", LONG, || !is_stopped());
+    assert_eq!(job.end().status.code(), Some(7));
+}
+
+#[test]
 fn a_job_goes_on_when_its_nodes_die_one_after_the_other() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);

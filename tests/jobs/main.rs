@@ -18,6 +18,7 @@ mod mpi;
 mod place;
 mod post_copy;
 mod silent;
+mod stops;
 mod terminal;
 mod view;
 mod watches;

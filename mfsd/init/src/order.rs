@@ -117,6 +117,8 @@ pub enum Report {
     Failed(String, u8),
     /// It has ended; what it left running is ended with it.
     Ended(Ended),
+    /// It goes on after it was stopped, whoever has sent it SIGCONT.
+    Continued,
 }
 
 /// How a program ended.

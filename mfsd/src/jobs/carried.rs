@@ -139,6 +139,7 @@ impl Carried {
             keeping.end();
         }
         self.running.ended = Some(ended.clone());
+        self.wake_command();
         self.unsaid.push_back(Output::Ended(ended));
         while self.shim.is_none() && !self.start.detached {
             match tokio::time::timeout_at(self.shim_deadline, self.wishes.recv()).await {
@@ -199,6 +200,10 @@ impl Carried {
                 input = Shim::next_of(&mut self.shim), if has_room && !is_detached => match input {
                     Some(input) if let Some(signal) = self.gives_up(&input) => {
                         return Some(job_ended(Ended::Killed(signal)));
+                    }
+                    Some(input @ Input::Signal(libc::SIGCONT)) if let Some(shim) = &mut self.shim => {
+                        let is_for_the_job = shim.is_continued().await;
+                        self.put(is_for_the_job.then_some(input)).await;
                     }
                     Some(input) => self.put(Some(input)).await,
                     None => return Some(Self::abandoned()),
@@ -308,6 +313,10 @@ impl Carried {
             Output::Stopped(signal) => {
                 self.running.change(|job| job.state = State::Stopped);
                 self.say(Output::Stopped(signal)).await?;
+            }
+            Output::Continued(_) => {
+                self.goes_on();
+                self.wake_command();
             }
             Output::Output(_) | Output::Error(_) | Output::Taken(_) => {
                 self.told.note(&output);
@@ -422,17 +431,7 @@ impl Carried {
             Input::Size(size) => self.size = Some(size),
             Input::Foreground(is_its) => self.is_foreground = Some(is_its),
             // Whatever stopped it, this lets it go on.
-            Input::Signal(libc::SIGCONT) => {
-                let moving = self.moving.as_mut().map(|moving| &mut moving.was);
-                let restarting = self.restarting.as_mut().map(Restarting::was);
-                self.running.change(|job| {
-                    for state in moving.into_iter().chain(restarting).chain([&mut job.state]) {
-                        if *state == State::Stopped {
-                            *state = State::Running;
-                        }
-                    }
-                });
-            }
+            Input::Signal(libc::SIGCONT) => self.goes_on(),
             _ => {}
         }
         if self.may_put() {
@@ -441,6 +440,25 @@ impl Carried {
             self.waiting.push(input);
         }
         // Else the command says it again when it hears how much has arrived.
+    }
+
+    /// It is not stopped any more.
+    fn goes_on(&mut self) {
+        let moving = self.moving.as_mut().map(|moving| &mut moving.was);
+        let restarting = self.restarting.as_mut().map(Restarting::was);
+        self.running.change(|job| {
+            for state in moving.into_iter().chain(restarting).chain([&mut job.state]) {
+                if *state == State::Stopped {
+                    *state = State::Running;
+                }
+            }
+        });
+    }
+
+    /// The command has no reason to stand still any more, if it had.
+    pub(super) fn wake_command(&mut self) {
+        self.unsaid.retain(|output| !matches!(output, Output::Stopped(_)));
+        self.shim.iter_mut().for_each(Shim::wake);
     }
 
     /// Whether somebody runs it and can be reached.

@@ -71,7 +71,7 @@ pub(super) async fn run(
         let is_near = start.node == start.hints.near && !start.hints.stays;
         let is_named = !start.node.is_empty() && !is_near;
         let start = StartJob { number: running.number, node: String::new(), ..start };
-        let mut shim = Shim { inbound, outputs };
+        let mut shim = Shim::new(caller.clone(), inbound, outputs);
         let begun = match Link::begin(&node, member.clone(), &start, &caller).await {
             Err(failed) if failed.is_elsewhere && !is_named => {
                 begin_elsewhere(&node, member, &start, &caller, failed.sentence).await

@@ -346,6 +346,9 @@ impl Guest {
                     self.outputs.send(Output::Stopped(signal)).await?;
                 }
             }
+            Some(Heard::Report(Report::Continued)) => {
+                self.outputs.send(Output::Continued(v1::JobContinued {})).await?;
+            }
             Some(Heard::Notice(Notice::Drained)) => {
                 let followed = self.following.take().map_or(0, |it| it.feed.followed());
                 self.outputs.send(Output::Drained(v1::JobDrained { followed })).await?;

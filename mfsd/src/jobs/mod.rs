@@ -50,6 +50,7 @@ mod sizes;
 mod steering;
 mod sys;
 mod timers;
+mod waker;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -119,7 +119,7 @@ pub(super) async fn attach(
         return Err(Status::not_found(format!("job {id} is of another node")));
     }
     let (outputs, receiver) = mpsc::channel(IN_FLIGHT);
-    let shim = Shim { inbound, outputs };
+    let shim = Shim::new(caller.clone(), inbound, outputs);
     let wish = Wish::Attach(shim, attach.heard.unwrap_or_default());
     match node.jobs.wish(id.number, wish, caller.uid) {
         Ok(()) => Ok(receiver),

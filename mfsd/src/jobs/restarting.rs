@@ -245,6 +245,9 @@ impl Carried {
             job.state = restarting.kept.state;
             job.restarts += 1;
         });
+        if restarting.kept.state != State::Stopped {
+            self.wake_command();
+        }
         self.host = Some(link);
         self.record();
         // What the job has not taken and is not in its images comes again from who started it.

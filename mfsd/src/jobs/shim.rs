@@ -2,22 +2,49 @@
 
 use std::time::Duration;
 
+use mfs::types::Caller;
 use mfs_proto::v1;
 use mfs_proto::v1::job_input::Kind as Input;
 use mfs_proto::v1::job_output::Kind as Output;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
+use super::waker::Waker;
+
 /// The two directions.
 #[derive(Debug)]
 pub(super) struct Shim {
     pub(super) inbound: Streaming<v1::JobInput>,
     pub(super) outputs: mpsc::Sender<Result<v1::JobOutput, Status>>,
+    process: Caller,
+    standing: Standing,
+}
+
+/// The command stops itself when it is told that its job has stopped, and says SIGCONT when it is continued.
+#[derive(Debug)]
+enum Standing {
+    Runs,
+    /// Its next SIGCONT is its user's, and for the job.
+    Stopped,
+    /// Its next SIGCONT is the answer to this daemon's. If the job has stopped `again`, it is told after that.
+    Woken {
+        _waker: Waker,
+        again: Option<i32>,
+    },
 }
 
 // === impl Shim ===
 
 impl Shim {
+    /// Of this process.
+    pub(super) const fn new(
+        process: Caller,
+        inbound: Streaming<v1::JobInput>,
+        outputs: mpsc::Sender<Result<v1::JobOutput, Status>>,
+    ) -> Self {
+        Self { inbound, outputs, process, standing: Standing::Runs }
+    }
+
     /// What it says next, which may be nothing that is known here; `None`: it is gone. Never, if there is none.
     pub(super) async fn next_of(shim: &mut Option<Self>) -> Option<Input> {
         let Some(shim) = shim else { return std::future::pending().await };
@@ -39,7 +66,42 @@ impl Shim {
 
     /// Tells it; whether it is there.
     pub(super) async fn say(&mut self, output: Output) -> bool {
+        if let Output::Stopped(signal) = output {
+            match &mut self.standing {
+                Standing::Runs => self.standing = Standing::Stopped,
+                Standing::Stopped => return true,
+                Standing::Woken { again, .. } => {
+                    *again = Some(signal);
+                    return true;
+                }
+            }
+        }
         self.outputs.send(Ok(message(output))).await.is_ok()
+    }
+
+    /// Its job is not stopped any more.
+    pub(super) fn wake(&mut self) {
+        match &mut self.standing {
+            Standing::Runs => {}
+            Standing::Stopped => {
+                let woken = |waker| Standing::Woken { _waker: waker, again: None };
+                self.standing = Waker::of(&self.process).map_or(Standing::Stopped, woken);
+            }
+            Standing::Woken { again, .. } => *again = None,
+        }
+    }
+
+    /// It has said SIGCONT. Whether that is for the job.
+    pub(super) async fn is_continued(&mut self) -> bool {
+        let Standing::Woken { again, .. } = self.standing else {
+            self.standing = Standing::Runs;
+            return true;
+        };
+        self.standing = Standing::Runs;
+        if let Some(signal) = again {
+            self.say(Output::Stopped(signal)).await; // that it is gone is seen next
+        }
+        false
     }
 
     /// Tells it, if it has room.

@@ -140,14 +140,17 @@ impl<'a> Reaper<'a> {
         }
     }
 
-    /// Buries all who have ended, and reports a stop of the program; answers how, if the program is one of them.
+    /// Buries all who have ended, and reports that the program stops or goes on; answers how, if the program is one of them.
     fn bury(&mut self) -> io::Result<Option<Ended>> {
         // Only woken by it: who ended is asked of the kernel, since signals of one number become one.
         let mut signals = [0; 1024];
         let _ = rustix::io::read(&self.children, &mut signals);
         let mut how = None;
         loop {
-            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED) {
+                Ok(Some((pid, status))) if pid == self.program && status.continued() => {
+                    self.report(&Report::Continued);
+                }
                 Ok(Some((pid, status))) if pid == self.program => match status.stopping_signal() {
                     Some(signal) => {
                         // What it has shown comes first: whoever is told shows nothing more.

@@ -228,6 +228,7 @@ impl Job {
     pub(super) fn stopped(&mut self) -> i32 {
         match self.report() {
             Some(Report::Stopped(signal)) => signal,
+            Some(Report::Continued) => self.stopped(),
             other => panic!("{other:?} instead of a stop"),
         }
     }
@@ -280,7 +281,10 @@ impl Job {
 
     /// Waits for the end of a job that runs.
     pub(super) fn outcome(mut self) -> Outcome {
-        let Some(Report::Ended(how)) = self.report() else { panic!("it did not end") };
+        // The kernel does not tell that one has gone on who has ended since.
+        let mut reports = std::iter::from_fn(|| self.report());
+        let last = reports.find(|report| *report != Report::Continued);
+        let Some(Report::Ended(how)) = last else { panic!("it did not end") };
         self.finish(Ok(how))
     }
 

@@ -27,7 +27,8 @@ pub(super) struct State {
     is_restored: bool,
     /// It was told to run.
     is_let_go: bool,
-    stopped: Option<i32>,
+    /// That it was stopped, or that it has gone on.
+    stopped: Option<Output>,
     /// What became of the wish to freeze it.
     freezing: Option<Output>,
     /// That all of its memory has come.
@@ -108,7 +109,9 @@ impl State {
             // What is missing before it comes again, and it with that.
             Input::InputEnd(end) if end.at > self.input.position() => return Word::Known,
             Input::End(_) => return Word::End,
-            Input::Signal(libc::SIGCONT) => self.stopped = None,
+            Input::Signal(libc::SIGCONT) => {
+                drop(self.stopped.take_if(|said| matches!(said, Output::Stopped(_))));
+            }
             Input::Freeze(_) => self.freezing = None,
             Input::Thaw(_) => (self.freezing, self.is_let_go) = (None, true),
             _ => {}
@@ -144,7 +147,7 @@ impl State {
         match &said {
             Output::Restored(_) => self.is_restored = true,
             Output::Started(started) => self.pid = started.pid,
-            Output::Stopped(signal) => self.stopped = Some(*signal),
+            Output::Stopped(_) | Output::Continued(_) => self.stopped = Some(said.clone()),
             Output::Frozen(_) | Output::NotFrozen(_) => self.freezing = Some(said.clone()),
             Output::Drained(_) => self.drained = Some(said.clone()),
             Output::Ended(ended) => self.ended = Some(ended.clone()),
@@ -163,8 +166,7 @@ impl State {
         says.extend(self.output.kept().map(piece).map(Output::Output));
         says.extend(self.error.kept().map(piece).map(Output::Error));
         says.push_back(Output::Taken(self.taken));
-        says.extend(self.stopped.map(Output::Stopped));
-        says.extend(self.freezing.iter().chain(&self.drained).cloned());
+        says.extend(self.stopped.iter().chain(&self.freezing).chain(&self.drained).cloned());
         says.extend(self.ended.clone().map(Output::Ended));
         says
     }
@@ -222,6 +224,8 @@ mod tests {
             ]
         );
         hear(&mut state, Input::Signal(libc::SIGCONT));
+        let continued = state.said(Output::Continued(v1::JobContinued {}));
+        assert_eq!(state.again(v1::JobHeard::default()).pop_back(), Some(continued));
         state.said(Output::Ended(v1::JobEnded::default()));
         let last = state.again(v1::JobHeard { output: 5, error: 0, taken: 0 }).pop_back();
         assert_eq!(last, Some(Output::Ended(v1::JobEnded::default())));

@@ -1,0 +1,96 @@
+//! Jobs that are stopped and continued by others than their command. Not here: ctrl-Z and `fg` (`terminal`).
+
+use std::os::unix::process::ExitStatusExt;
+
+use mfs_tests::{Cluster, Setup, eventually};
+
+use super::moving::{LONG, Moving};
+use super::{jobs, text};
+
+/// Ends with more output than is kept for a command that does not read. Not by dash: who waits in vfork(2) for a stopped child
+/// never stops.
+pub(super) const PROGRAM: &str =
+    "exec bash -c 'echo >ready; until test -e enough; do sleep 0.05; done; seq 1000000; exit 7'";
+
+/// Waits until the job and its command are both stopped, or both not.
+fn comes_to_be(job: &Moving<'_>, state: &str) {
+    let is_stopped = || job.n1.run("ps -o state= $(pgrep -f '^mfs run')") == "T";
+    let is_so = || jobs(job.n1)[0]["state"] == state && is_stopped() == (state == "stopped");
+    eventually(&format!("both are {state}"), LONG, is_so);
+}
+
+fn signal(job: &Moving<'_>, name: &str) {
+    job.n1.run(&format!("mfs kill -s {name} {}", job.id));
+}
+
+fn stopped(cluster: &Cluster) -> Moving<'_> {
+    cluster.node(1).run("chmod 1777 /data; rm -f /data/ready /data/enough");
+    let job =
+        Moving::begin_as(cluster, "setpriv --reuid 1000 --regid 1000 --clear-groups", PROGRAM);
+    signal(&job, "STOP");
+    comes_to_be(&job, "stopped");
+    job
+}
+
+fn ends_well(job: Moving<'_>) {
+    comes_to_be(&job, "running");
+    let output = job.end();
+    assert_eq!((text(&output.stdout).lines().count(), output.status.code()), (1_000_000, Some(7)));
+}
+
+#[test]
+fn a_command_goes_on_with_its_job_whoever_has_continued_that() {
+    let cluster = Setup::nodes(2).up();
+    let job = stopped(&cluster);
+    signal(&job, "CONT");
+    ends_well(job);
+
+    let job = stopped(&cluster);
+    cluster.node(2).run("pkill -CONT -U 1000");
+    ends_well(job);
+
+    let job = stopped(&cluster);
+    job.migrate("n1");
+    comes_to_be(&job, "stopped");
+    signal(&job, "CONT");
+    ends_well(job);
+}
+
+#[test]
+fn a_command_ends_with_its_stopped_job() {
+    let cluster = Setup::nodes(2).up();
+    for is_lost in [false, true] {
+        let mut job = stopped(&cluster);
+        if is_lost {
+            cluster.node(2).kill_daemon()
+        } else {
+            signal(&job, "KILL")
+        }
+        let mut status = None;
+        eventually("it ends", LONG, || {
+            status = job.command.try_wait().expect("it was started");
+            status.is_some()
+        });
+        let how = status.map(|status| (status.code(), status.signal()));
+        assert_eq!(how, Some(if is_lost { (Some(137), None) } else { (None, Some(9)) }));
+    }
+}
+
+/// What a command says when it is woken must not continue a job that was stopped again meanwhile.
+#[test]
+fn the_last_of_many_signals_holds() {
+    let cluster = Setup::nodes(2).up();
+    let (job, n2) = (stopped(&cluster), cluster.node(2));
+    let program = n2.run("pgrep -o -f '^bash -c'");
+    for _ in 0..5 {
+        n2.run(&format!(
+            "for _ in $(seq 200); do kill -CONT {program}; kill -STOP {program}; done"
+        ));
+        let is_stopped = || n2.run(&format!("sleep 0.3; ps -o state= {program}")) == "T";
+        eventually("it stays stopped", LONG, is_stopped);
+        comes_to_be(&job, "stopped");
+    }
+    // As `fg` does.
+    job.n1.run("pkill -CONT -f '^mfs run'");
+    ends_well(job);
+}
