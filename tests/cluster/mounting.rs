@@ -48,6 +48,26 @@ fn of_several_who_mount_at_once_one_does() {
     }
 }
 
+/// Its daemon is held up where it opens its log.
+#[test]
+fn a_mount_whose_caller_is_killed_keeps_its_turn_and_the_next_says_that_it_waits() {
+    let cluster = Setup::nodes(1).up();
+    let said = cluster.node(1).run(
+        "umount /mfs; cd /run/mfs; rm -f mfs-fuse.log; mkfifo mfs-fuse.log
+        mount.mfs mfs /mfs >/dev/null 2>&1 & caller=$!
+        until grep -qs wait_for_partner /proc/[0-9]*/wchan; do sleep 0.02; done; kill -KILL $caller; wait
+        mount.mfs mfs /mfs >/data/said 2>&1 &
+        for _ in $(seq 600); do test -s /data/said || sleep 0.05; done
+        exec 3<>mfs-fuse.log; wait; cat /data/said; grep -c ' /mfs ' /proc/mounts",
+    );
+    let lines: Vec<_> = said.lines().collect();
+    assert!(
+        matches!(lines[..], [first, second, "1"]
+        if first.contains("waiting for another mount") && second.contains("mounted already")),
+        "{said}"
+    );
+}
+
 #[test]
 fn what_is_wrong_is_said() {
     let cluster = Setup::nodes(1).up();

@@ -6,6 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, PipeWriter, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -28,7 +29,7 @@ pub(super) enum Role {
 /// Tells the caller how the mount went. Dropped without a word it tells that the daemon died.
 pub(super) struct Herald {
     pipe: Option<PipeWriter>,
-    /// The turn to mount, where there is no caller to keep it.
+    /// The turn to mount.
     turn: Option<File>,
 }
 
@@ -51,7 +52,10 @@ impl Herald {
     }
 
     fn tell(&mut self, what: u8, why: &str) {
-        self.turn = None;
+        if let Some(turn) = self.turn.take() {
+            // Also for a caller who was stopped before he closed it.
+            let _ = turn.unlock(); // or closing does it
+        }
         if let Some(mut pipe) = self.pipe.take() {
             let mut message = vec![what];
             message.extend_from_slice(why.as_bytes());
@@ -61,8 +65,8 @@ impl Herald {
     }
 }
 
-/// Splits off the daemon. `log` is where its standard error goes where there is no journal. The caller keeps the `turn` to mount until
-/// he is told how it went.
+/// Splits off the daemon. `log` is where its standard error goes where there is no journal. The daemon keeps the `turn` to mount until
+/// it has told how it went, whatever becomes of the caller.
 ///
 /// # Errors
 /// The daemon could not be split off, or the process has other threads already.
@@ -74,7 +78,7 @@ pub(super) fn daemonize(log: &Path, turn: Option<File>) -> io::Result<Role> {
     let (mut reader, writer) = io::pipe()?;
     match sys::fork()? {
         Side::Parent => {
-            drop(writer);
+            drop((writer, turn));
             let mut message = Vec::new();
             reader.read_to_end(&mut message)?;
             Ok(Role::Caller(match message.split_first() {
@@ -87,7 +91,7 @@ pub(super) fn daemonize(log: &Path, turn: Option<File>) -> io::Result<Role> {
             }))
         }
         Side::Child => {
-            drop((reader, turn));
+            drop(reader);
             rustix::process::setsid()?;
             // While it leads its session.
             mfs::process::take_precedence();
@@ -95,12 +99,12 @@ pub(super) fn daemonize(log: &Path, turn: Option<File>) -> io::Result<Role> {
             if let Side::Parent = sys::fork()? {
                 std::process::exit(0);
             }
-            Ok(Role::Daemon(become_daemon(writer, log)?))
+            Ok(Role::Daemon(become_daemon(writer, turn, log)?))
         }
     }
 }
 
-fn become_daemon(writer: PipeWriter, log: &Path) -> io::Result<Herald> {
+fn become_daemon(writer: PipeWriter, turn: Option<File>, log: &Path) -> io::Result<Herald> {
     rustix::process::chdir("/")?;
     let null = File::options().read(true).write(true).open("/dev/null")?;
     let errors = if Path::new("/run/systemd/journal/socket").exists() {
@@ -112,8 +116,8 @@ fn become_daemon(writer: PipeWriter, log: &Path) -> io::Result<Herald> {
     rustix::stdio::dup2_stdout(&null)?;
     rustix::stdio::dup2_stderr(&errors)?;
     drop((null, errors));
-    let pipe = sys::keep_only(writer.into())?;
-    Ok(Herald { pipe: Some(pipe.into()), turn: None })
+    sys::keep_only(turn.iter().map(AsFd::as_fd).chain([writer.as_fd()]))?;
+    Ok(Herald { pipe: Some(writer), turn })
 }
 
 fn open_log(log: &Path) -> io::Result<File> {

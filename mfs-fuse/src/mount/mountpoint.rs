@@ -1,18 +1,23 @@
 //! The place of a mount: is it a directory, and what is mounted there already.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use mfs::clock;
 use mfs::config::paths;
 
 use crate::session::FILE_SYSTEM_TYPE;
 
 /// How long a mount that stands at the place already may take to answer before it counts as in use.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// How often it is looked whether another has mounted; and after so long it is said that this is waited for.
+const TRY_AGAIN: Duration = Duration::from_millis(5);
+const TELL_WAITING: Duration = Duration::from_secs(2);
 
 /// A line of mountinfo (proc_pid_mountinfo(5)).
 #[derive(Debug, PartialEq, Eq)]
@@ -25,10 +30,19 @@ struct Line {
 /// each daemon might take the upper one for its own. `None` where the runtime directory cannot be written: it is mounted all the same.
 pub(super) fn await_turn(runtime: &Path) -> Option<File> {
     paths::make_runtime(runtime).ok()?;
+    let path = runtime.join("mount.lock");
     // Whoever could open it could keep root from mounting.
-    let lock =
-        File::options().create(true).append(true).mode(0o600).open(runtime.join("mount.lock"));
-    lock.ok().filter(|lock| lock.lock().is_ok())
+    let lock = File::options().create(true).append(true).mode(0o600).open(&path).ok()?;
+    let since = clock::now();
+    while since.elapsed() < TELL_WAITING {
+        match lock.try_lock() {
+            #[allow(clippy::disallowed_methods)] // no thread may run before the fork
+            Err(TryLockError::WouldBlock) => std::thread::sleep(TRY_AGAIN),
+            locked => return locked.ok().map(|()| lock),
+        }
+    }
+    super::tell(&format!("waiting for another mount to begin; whose: fuser -v {}", path.display()));
+    lock.lock().ok().map(|()| lock)
 }
 
 /// Makes a place ready: an existing directory without a living mfs mount. What a daemon that died left

@@ -2,7 +2,7 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Which side of a fork this is.
 pub(super) enum Side {
@@ -29,31 +29,23 @@ pub(super) fn fork() -> io::Result<Side> {
     }
 }
 
-/// Keeps of all descriptors the standard streams and `kept`, which gets the number 3.
+/// Keeps of all descriptors the standard streams and `kept`.
 ///
 /// # Preconditions
-/// * No object but `kept` owns a descriptor above 2.
+/// * No object but those of `kept` owns a descriptor above 2.
 ///
 /// # Errors
 /// The kernel is older than 5.9 (no close_range(2)).
-pub(super) fn keep_only(kept: OwnedFd) -> io::Result<OwnedFd> {
-    const PLACE: i32 = 3;
-    let kept = if kept.as_raw_fd() == PLACE {
-        kept
-    } else {
-        // SAFETY: whatever descriptor 3 is, it is the caller's leftover and owned by no object of this
-        // process (precondition), so replacing it takes it from nobody; dup3 returns it as new and ours.
-        unsafe {
-            if libc::dup3(kept.as_raw_fd(), PLACE, libc::O_CLOEXEC) == -1 {
-                return Err(io::Error::last_os_error());
-            }
-            drop(kept);
-            OwnedFd::from_raw_fd(PLACE)
+pub(super) fn keep_only<'a>(kept: impl Iterator<Item = BorrowedFd<'a>>) -> io::Result<()> {
+    let mut kept: Vec<u32> = kept.map(|kept| kept.as_raw_fd().cast_unsigned()).collect();
+    kept.sort_unstable();
+    let mut first = 3;
+    for end in kept.into_iter().chain([u32::MAX]) {
+        // SAFETY: no object owns a descriptor between the kept ones (precondition), so nobody will use or close it again.
+        if first < end && unsafe { libc::syscall(libc::SYS_close_range, first, end - 1, 0) } != 0 {
+            return Err(io::Error::last_os_error());
         }
-    };
-    // SAFETY: no object owns a descriptor above 3 (precondition), so nobody will use or close them again.
-    match unsafe { libc::syscall(libc::SYS_close_range, PLACE + 1, u32::MAX, 0) } {
-        0 => Ok(kept),
-        _ => Err(io::Error::last_os_error()),
+        first = first.max(end.saturating_add(1));
     }
+    Ok(())
 }
