@@ -1,4 +1,7 @@
 //! The messages: frames of a length (4 bytes, little-endian) and a message in postcard.
+//!
+//! A job takes its first process along to daemons of other versions. So kinds are added at the end only, and [`Order`]s and
+//! [`Report`]s of an unknown kind are passed over.
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -136,9 +139,12 @@ pub enum OrderError {
     /// The socket says so.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is too long or means nothing: the other side is another version.
+    /// It is too long: nothing after it can be read.
     #[error("the daemon and the first process of a job do not understand each other")]
     Foreign,
+    /// It means nothing here, and the next one can be read.
+    #[error("the daemon and the first process of a job are of different versions")]
+    Unknown,
 }
 
 /// Writes one message.
@@ -156,7 +162,7 @@ pub fn write_frame<T: Serialize>(mut to: impl Write, message: &T) -> Result<(), 
 /// Reads one message; `None` at the end of the stream.
 ///
 /// # Errors
-/// Those of the stream, also if it ends inside a message; `Foreign` if it is none.
+/// Those of the stream, also if it ends inside a message; `Foreign` if it is too long; `Unknown`.
 pub fn read_frame<T: DeserializeOwned>(mut from: impl Read) -> Result<Option<T>, OrderError> {
     let mut length = [0; 4];
     let read = loop {
@@ -175,7 +181,7 @@ pub fn read_frame<T: DeserializeOwned>(mut from: impl Read) -> Result<Option<T>,
     }
     let mut bytes = vec![0; length];
     from.read_exact(&mut bytes)?;
-    postcard::from_bytes(&bytes).map(Some).map_err(|_| OrderError::Foreign)
+    postcard::from_bytes(&bytes).map(Some).map_err(|_| OrderError::Unknown)
 }
 
 // === impl Ended ===
@@ -215,7 +221,7 @@ mod tests {
     #[test]
     fn nonsense_is_refused_and_takes_no_memory() {
         assert!(matches!(read_frame::<Report>(&[255; 8][..]), Err(OrderError::Foreign)));
-        assert!(matches!(read_frame::<Report>(&[1, 0, 0, 0, 99][..]), Err(OrderError::Foreign)));
+        assert!(matches!(read_frame::<Report>(&[1, 0, 0, 0, 99][..]), Err(OrderError::Unknown)));
         assert!(matches!(read_frame::<Report>(&[5, 0, 0, 0, 0][..]), Err(OrderError::Io(_))));
         assert!(matches!(read_frame::<Report>(&[5, 0][..]), Err(OrderError::Io(_))));
     }

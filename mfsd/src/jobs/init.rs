@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::Context;
-use mfs::jobs::{MAX_FRAME, Notice, Order, Report, Streams, Task, read_frame, write_frame};
+use mfs::jobs::{
+    MAX_FRAME, Notice, Order, OrderError, Report, Streams, Task, read_frame, write_frame,
+};
 use mfs::sync::Mutex;
 use mfs::types::{Caller, NodeName};
 use rustix::pipe::{PipeFlags, pipe_with};
@@ -166,8 +168,8 @@ async fn hear<T: DeserializeOwned>(
     last: Option<Heard>,
 ) {
     // Who listens is told of an error by the end.
-    while let Ok(Some(said)) = next_frame(&mut from).await {
-        if to.send(as_heard(said)).is_err() {
+    while let Ok(said) = next_frame(&mut from).await {
+        if said.is_some_and(|said| to.send(as_heard(said)).is_err()) {
             return;
         }
     }
@@ -176,6 +178,7 @@ async fn hear<T: DeserializeOwned>(
     }
 }
 
+/// `None`: it is of a later version.
 async fn next_frame<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> anyhow::Result<Option<T>> {
@@ -185,7 +188,10 @@ async fn next_frame<T: DeserializeOwned>(
     anyhow::ensure!(length <= MAX_FRAME, "no report is so long");
     frame.resize(4 + length, 0);
     from.read_exact(&mut frame[4..]).await?;
-    Ok(read_frame(&frame[..])?)
+    match read_frame(&frame[..]) {
+        Err(OrderError::Unknown) => Ok(None),
+        read => Ok(read?),
+    }
 }
 
 /// Words of a command by which a mount knows of which home and whose the processes below it are.
@@ -204,4 +210,19 @@ pub(super) fn beside_this() -> anyhow::Result<PathBuf> {
         program.display()
     );
     Ok(program)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_report_of_a_later_version_is_passed_over() {
+        let mut said = vec![2, 0, 0, 0, 99, 7];
+        write_frame(&mut said, &Report::Continued).unwrap();
+        let (sender, mut heard) = mpsc::unbounded_channel();
+        hear(&said[..], sender, Heard::Report, Some(Heard::Silence)).await;
+        assert!(matches!(heard.recv().await, Some(Heard::Report(Report::Continued))));
+        assert!(matches!(heard.recv().await, Some(Heard::Silence)));
+    }
 }

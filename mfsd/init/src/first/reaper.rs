@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use mfs_init::{Ended, Order, Report, read_frame, write_frame};
+use mfs_init::{Ended, Order, OrderError, Report, read_frame, write_frame};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
 use rustix::time::{ClockId, clock_gettime};
@@ -170,7 +170,10 @@ impl<'a> Reaper<'a> {
     fn obey(&mut self) {
         let order = match self.outcome {
             Some(_) => None,
-            None => read_frame::<Order>(&self.orders).ok().flatten(),
+            None => match read_frame::<Order>(&self.orders) {
+                Err(OrderError::Unknown) => return,
+                read => read.ok().flatten(),
+            },
         };
         match order {
             // That the group has just ended, or that there is no such signal, is nobody's fault.

@@ -156,3 +156,12 @@ fn whoever_calls_it_by_hand_is_told_what_to_call() {
         assert!(sentence.starts_with("mfs-init: ") && sentence.contains("mfs run"), "{sentence}");
     }
 }
+
+#[test]
+fn an_order_of_a_later_version_ends_nothing() {
+    let plan = Plan::shell("trap 'exit 5' USR1; echo ready; while :; do sleep 0.05; done");
+    let job = plan.running().until("ready");
+    job.order(&(99_u8, "what comes with it"));
+    job.signal(libc::SIGUSR1);
+    assert_eq!(job.outcome().ended, Ok(Ended::Exited(5)));
+}

@@ -266,7 +266,7 @@ impl Job {
     }
 
     /// Has its first process do something.
-    pub(super) fn order(&self, order: &Order) {
+    pub(super) fn order(&self, order: &impl serde::Serialize) {
         write_frame(&self.daemon.as_ref().unwrap().orders, order).unwrap();
     }
 
