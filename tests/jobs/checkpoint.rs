@@ -138,6 +138,23 @@ fn a_command_that_has_stopped_with_its_job_goes_on_with_an_earlier_image() {
 }
 
 #[test]
+fn a_stopped_job_that_a_new_daemon_has_to_restart_waits_until_it_is_continued() {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    let job = Kept::begin(&cluster, super::stops::PROGRAM);
+    job.has_a_new_image();
+    n1.run(&format!("mfs kill -s STOP {}", job.id));
+    eventually("its command stops", LONG, || n1.run("ps -o state= $(pgrep -f '^mfs run')") == "T");
+    n1.kill_daemon();
+    eventually("it is ended", LONG, || !cluster.node(2).try_run("pgrep -x bash").status.success());
+    n1.start();
+    eventually("it waits", LONG, || job.shown()["state"] == "restarts");
+    n1.run(&format!("mfs kill -s CONT {}", job.id));
+    job.is_restarted(1);
+    assert_eq!(job.end().status.code(), Some(7));
+}
+
+#[test]
 fn a_job_goes_on_when_its_nodes_die_one_after_the_other() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);

@@ -1,8 +1,9 @@
 //! Jobs that are stopped and continued by others than their command. Not here: ctrl-Z and `fg` (`terminal`).
 
 use std::os::unix::process::ExitStatusExt;
+use std::time::Duration;
 
-use mfs_tests::{Cluster, Setup, eventually};
+use mfs_tests::{Cluster, Setup, eventually, pause};
 
 use super::moving::{LONG, Moving};
 use super::{jobs, text};
@@ -11,6 +12,9 @@ use super::{jobs, text};
 /// never stops.
 pub(super) const PROGRAM: &str =
     "exec bash -c 'echo >ready; until test -e enough; do sleep 0.05; done; seq 1000000; exit 7'";
+
+/// Longer than a new daemon waits for a command that has ended.
+const LONG_AWAY: Duration = Duration::from_secs(33);
 
 /// Waits until the job and its command are both stopped, or both not.
 fn comes_to_be(job: &Moving<'_>, state: &str) {
@@ -90,7 +94,81 @@ fn the_last_of_many_signals_holds() {
         eventually("it stays stopped", LONG, is_stopped);
         comes_to_be(&job, "stopped");
     }
-    // As `fg` does.
+    bring_to_the_foreground(&job);
+    ends_well(job);
+}
+
+fn bring_to_the_foreground(job: &Moving<'_>) {
     job.n1.run("pkill -CONT -f '^mfs run'");
+}
+
+fn home_begins_anew(job: &Moving<'_>) {
+    job.n1.kill_daemon();
+    job.n1.start();
+    eventually("it is found", LONG, || jobs(job.n1)[0]["pid"] != 0);
+}
+
+#[test]
+fn a_command_that_is_stopped_is_waited_for_by_a_new_daemon() {
+    let cluster = Setup::nodes(2).up();
+    let job = stopped(&cluster);
+    home_begins_anew(&job);
+    home_begins_anew(&job);
+    pause(LONG_AWAY);
+    comes_to_be(&job, "stopped");
+    bring_to_the_foreground(&job);
+    ends_well(job);
+}
+
+#[test]
+fn a_command_that_waits_for_its_reader_is_waited_for_by_a_new_daemon() {
+    let cluster = Setup::nodes(2).up();
+    let job = Moving::begin(&cluster, PROGRAM);
+    job.n1.run("echo >/data/enough");
+    let writes = "grep -q pipe_write /proc/$(pgrep -f '^mfs run')/task/*/wchan";
+    eventually("the pipe is full", LONG, || job.n1.try_run(writes).status.success());
+    home_begins_anew(&job);
+    pause(LONG_AWAY);
+    ends_well(job);
+}
+
+#[test]
+fn a_new_daemon_continues_a_command_and_its_job_together() {
+    let cluster = Setup::nodes(3).up();
+    let job = stopped(&cluster);
+    job.migrate("n3");
+    home_begins_anew(&job);
+    comes_to_be(&job, "stopped");
+    signal(&job, "CONT");
+    ends_well(job);
+
+    for continues in [1, 2] {
+        let job = stopped(&cluster);
+        job.n1.kill_daemon();
+        cluster.node(continues).run("pkill -CONT -U 1000");
+        job.n1.start();
+        ends_well(job);
+    }
+
+    let job = stopped(&cluster);
+    home_begins_anew(&job);
+    signal(&job, "KILL");
+    assert_eq!(job.command.wait_with_output().expect("it was started").status.signal(), Some(9));
+}
+
+/// That it was continued once says nothing of a job that was stopped while no daemon heard it.
+#[test]
+fn a_new_daemon_leaves_a_job_stopped_that_nobody_has_continued() {
+    let cluster = Setup::nodes(2).up();
+    let (job, n2) = (stopped(&cluster), cluster.node(2));
+    bring_to_the_foreground(&job);
+    let state = || n2.run("ps -o state= $(pgrep -o -f '^bash -c')");
+    eventually("it goes on", LONG, || state() != "T");
+    job.n1.kill_daemon();
+    n2.run("pkill -STOP -o -f '^bash -c'");
+    job.n1.start();
+    comes_to_be(&job, "stopped");
+    assert_eq!(state(), "T");
+    bring_to_the_foreground(&job);
     ends_well(job);
 }

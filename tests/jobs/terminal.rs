@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
-use mfs_tests::{Node, Setup, eventually};
+use mfs_tests::{Node, Setup, eventually, pause};
 
 use super::{jobs, text};
 
@@ -183,4 +183,37 @@ fn a_person_sees_no_difference() {
         assert_eq!(near, far);
     }
     assert_eq!(near, far);
+}
+
+/// Its node says again that it is stopped, which must not send it to the background.
+#[test]
+fn a_job_that_is_brought_to_the_foreground_while_its_home_is_away_stays_there() {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    let steps = [
+        (READY, "mfs run -n n2 -- sh -c 'echo be\\gun; read line; echo got $line'\n"),
+        ("begun", "\x1a"),
+        (READY, ">/data/stopped; until test -e /data/away; do sleep 0.02; done; fg\n"),
+        ("$line'", "word\n"),
+        (READY, "exit\n"),
+    ];
+    put(n1, "/root/session.py", include_str!("session.py"));
+    put(n1, "/root/steps.json", &serde_json::to_string(&steps).expect("they are texts"));
+    let seen = std::thread::scope(|scope| {
+        let person = scope.spawn(|| n1.run("python3 /root/session.py /root/steps.json /bin"));
+        eventually("it is stopped", LONG, || n1.path("/data/stopped").exists());
+        n1.kill_daemon();
+        n1.run(">/data/away");
+        eventually("it is continued", LONG, || {
+            n1.run("ps -o state= $(pgrep -f '^mfs run')") != "T"
+        });
+        // So that the command is back before the node.
+        cluster.node(2).stop();
+        n1.start();
+        pause(Duration::from_secs(1));
+        cluster.node(2).start();
+        person.join().expect("the shell ends")
+    });
+    assert_eq!(seen.matches("Stopped").count(), 1, "{seen}");
+    assert!(seen.contains("got word") && seen.ends_with("status 0"), "{seen}");
 }

@@ -1,7 +1,6 @@
 //! `Carried`: a job of this node while it runs, here or elsewhere: its streams between the command and the node
 //! that runs it, also while it moves.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,11 +13,13 @@ use mfs_proto::v1::job_input::Kind as Input;
 use mfs_proto::v1::job_output::Kind as Output;
 use tokio::sync::mpsc;
 
+use super::away::Away;
 use super::checkpoints::{Keeping, MoveWish};
 use super::link::Link;
 use super::moving::{After, Moving};
 use super::restarting::Restarting;
 use super::shim::Shim;
+use super::waker::Process;
 use super::{KILL, Running, State, Wish, session};
 use crate::node::Node;
 
@@ -30,9 +31,6 @@ const ENDING: [i32; 5] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGKI
 
 /// The keys that do so on a terminal: ctrl-C and ctrl-\\.
 const KEYS: [(u8, i32); 2] = [(3, libc::SIGINT), (28, libc::SIGQUIT)];
-
-/// How long a job waits for its command after this daemon has begun anew; the command tries four times a second.
-const SHIM_PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long a command may take to hear that its job has ended, before what the node keeps for it is given up.
 const HEAR_PATIENCE: Duration = Duration::from_secs(5);
@@ -46,10 +44,10 @@ pub(super) struct Carried {
     wishes: mpsc::UnboundedReceiver<Wish>,
     /// Who started it; none for a while when this daemon has begun anew.
     shim: Option<Shim>,
-    /// Until when it may come back.
-    shim_deadline: tokio::time::Instant,
-    /// What it is told then. No more than a node says without hearing that it has arrived.
-    unsaid: VecDeque<Output>,
+    /// Until it is back.
+    away: Option<Away>,
+    /// What tells its process from a later one with that number.
+    command_inode: Option<u64>,
     /// What has arrived there.
     heard: v1::JobHeard,
     /// How far the node that runs it was with the streams when it last said so.
@@ -95,6 +93,7 @@ impl Carried {
         host: Option<Link>,
         shim: Option<Shim>,
     ) -> Self {
+        let command = shim.as_ref().and_then(|_| Process::of(&caller));
         let mut carried = Self {
             node,
             start,
@@ -102,8 +101,8 @@ impl Carried {
             running,
             wishes,
             shim,
-            shim_deadline: tokio::time::Instant::now() + SHIM_PATIENCE,
-            unsaid: VecDeque::new(),
+            away: None,
+            command_inode: command.and_then(|process| process.inode()),
             heard: v1::JobHeard::default(),
             told: Told::default(),
             host,
@@ -119,6 +118,13 @@ impl Carried {
         let id = carried.id();
         carried.keeping = carried.start.checkpoint.map(|every| Keeping::begin(id, every));
         carried
+    }
+
+    /// Its command was that of an earlier daemon, which knew its process by this `inode`.
+    pub(super) fn awaits(&mut self, inode: Option<u64>) {
+        let process = Process::of(&self.caller).filter(|it| inode.is_some() && it.inode() == inode);
+        self.command_inode = inode;
+        self.away = (!self.start.detached).then(|| Away::new(process));
     }
 
     /// Its id.
@@ -140,19 +146,20 @@ impl Carried {
         }
         self.running.ended = Some(ended.clone());
         self.wake_command();
-        self.unsaid.push_back(Output::Ended(ended));
-        while self.shim.is_none() && !self.start.detached {
-            match tokio::time::timeout_at(self.shim_deadline, self.wishes.recv()).await {
-                Ok(Some(Wish::Attach(shim, _))) => self.shim = Some(shim),
-                Ok(Some(_)) => {}
-                Ok(None) | Err(_) => break,
+        while self.away.is_some() && self.shim.is_none() {
+            tokio::select! {
+                Some(wish) = self.wishes.recv() => if let Wish::Attach(shim, _) = wish {
+                    self.shim = Some(*shim);
+                },
+                () = Away::given_up(self.away.as_ref()) => break,
             }
         }
-        let Self { node, running, shim, unsaid, host, .. } = self;
+        let Self { node, running, shim, away, host, .. } = self;
+        let (unsaid, _) = away.map(|away| away.end(false)).unwrap_or_default();
         let number = running.number;
         drop(running);
         if let Some(mut shim) = shim {
-            for output in unsaid {
+            for output in unsaid.into_iter().chain([Output::Ended(ended)]) {
                 shim.say(output).await;
             }
             shim.until_it_has_gone(HEAR_PATIENCE).await;
@@ -208,9 +215,7 @@ impl Carried {
                     Some(input) => self.put(Some(input)).await,
                     None => return Some(Self::abandoned()),
                 },
-                () = tokio::time::sleep_until(self.shim_deadline), if self.shim.is_none() && !is_detached => {
-                    return Some(Self::abandoned());
-                }
+                () = Away::given_up(self.away.as_ref()) => return Some(Self::abandoned()),
                 Some(wish) = self.wishes.recv() => match wish {
                     // There is nobody who could be killed, and nobody shall be brought back for that.
                     Wish::Signal(KILL) if self.restarting.is_some() => {
@@ -219,11 +224,17 @@ impl Carried {
                     Wish::Signal(signal) if self.gives_up(&Input::Signal(signal)).is_some() => {
                         return Some(job_ended(Ended::Killed(signal)));
                     }
-                    Wish::Signal(signal) => self.put(Some(Input::Signal(signal))).await,
+                    Wish::Signal(signal) => {
+                        // Nobody runs it who would say that it goes on, and it is not restarted without its command.
+                        if signal == libc::SIGCONT && self.restarting.is_some() {
+                            self.wake_command();
+                        }
+                        self.put(Some(Input::Signal(signal))).await;
+                    }
                     Wish::Move(target, progress, reason) => {
                         self.wish_to_move(MoveWish { target, progress, reason }).await;
                     }
-                    Wish::Attach(shim, heard) => self.attach(shim, heard).await?,
+                    Wish::Attach(shim, attach) => self.attach(*shim, &attach).await?,
                 },
                 () = Shim::gone(to_shim), if !is_detached => return Some(Self::abandoned()),
             }
@@ -259,18 +270,22 @@ impl Carried {
     }
 
     /// Whoever started it is back. `None`: and gone again.
-    async fn attach(&mut self, shim: Shim, heard: v1::JobHeard) -> Option<()> {
+    async fn attach(&mut self, shim: Shim, attach: &v1::AttachJob) -> Option<()> {
         tracing::info!("the command of job {} is back", self.id());
+        let back = self.away.take().map(|away| away.end(attach.was_continued));
+        let (unsaid, is_continued) = back.unwrap_or_default();
+        let heard = attach.heard.unwrap_or_default();
         self.shim = Some(shim);
         self.heard = heard;
         self.told.output = self.told.output.max(heard.output);
         self.told.error = self.told.error.max(heard.error);
         self.told.taken = self.told.taken.max(heard.taken);
         self.say(resumed(self.told.received)).await?;
-        for output in std::mem::take(&mut self.unsaid) {
+        for output in unsaid {
             self.say(output).await?;
         }
         self.put(Some(Input::Heard(heard))).await;
+        self.put(is_continued.then_some(Input::Signal(libc::SIGCONT))).await;
         Some(())
     }
 
@@ -325,6 +340,7 @@ impl Carried {
             Output::Resumed(resumed) => {
                 self.running.change(|job| job.pid = resumed.pid);
                 self.told.received = resumed.received;
+                self.away.iter_mut().for_each(Away::forget_streams);
                 if let Some(host) = &mut self.host {
                     host.resumed(&resumed).await;
                 }
@@ -355,8 +371,8 @@ impl Carried {
     /// Tells the command; `None`: it is gone. That of a detached job need not be there.
     pub(super) async fn say(&mut self, output: Output) -> Option<()> {
         let Some(shim) = &mut self.shim else {
-            if !self.start.detached {
-                self.unsaid.push_back(output);
+            if let Some(away) = &mut self.away {
+                away.keep(output);
             }
             return Some(());
         };
@@ -377,10 +393,10 @@ impl Carried {
         let target = moving.and_then(Moving::may_run_at).map(|target| &target.name);
         let memory = moving.and_then(|moving| moving.has_memory(&host.member));
         let memory = memory.map(|member| &member.name).or(self.memory.as_ref());
-        let (mut migrations, mut restarts) = (0, 0);
+        let (mut migrations, mut restarts, mut state) = (0, 0, State::Running);
         self.running.change(|job| {
             job.also = target.or(memory).cloned();
-            (migrations, restarts) = (job.migrations, job.restarts);
+            (migrations, restarts, state) = (job.migrations, job.restarts, job.state);
         });
         let name = |name: Option<&NodeName>| name.map_or_else(String::new, ToString::to_string);
         let start = StartJob { caller: Some(self.caller.clone()), ..self.start.clone() };
@@ -391,6 +407,8 @@ impl Carried {
             migrations,
             memory: name(memory),
             restarts,
+            is_stopped: moving.map_or(state, |moving| moving.was) == State::Stopped,
+            command_inode: self.command_inode,
             ..v1::JobRecord::default()
         };
         if let Some(kept) = self.keeping.as_ref().and_then(|keeping| keeping.newest.as_ref()) {
@@ -457,7 +475,7 @@ impl Carried {
 
     /// The command has no reason to stand still any more, if it had.
     pub(super) fn wake_command(&mut self) {
-        self.unsaid.retain(|output| !matches!(output, Output::Stopped(_)));
+        self.away.iter_mut().for_each(Away::wake);
         self.shim.iter_mut().for_each(Shim::wake);
     }
 

@@ -210,6 +210,7 @@ impl Link {
     /// There is a way again, and the node has said how far it is: it is told what it has not heard.
     pub(super) async fn resumed(&mut self, resumed: &v1::JobResumed) {
         self.is_cut = false;
+        self.orders.resumed(resumed);
         for order in self.orders.missing(resumed.number) {
             let _ = self.way.inputs.send(order).await; // or it is cut again
         }
@@ -259,6 +260,7 @@ impl Link {
                     self.mend(heard, Duration::ZERO);
                     self.is_cut = true;
                 }
+                Some(Output::Stopped(_)) if self.orders.undo_stop() => {}
                 output => {
                     match output {
                         Some(Output::Started(_)) => self.runs = true,

@@ -9,6 +9,7 @@
 //! Lock order: `Jobs::inner` is a leaf.
 
 mod asked;
+mod away;
 mod before;
 mod bounds;
 mod carried;
@@ -157,8 +158,8 @@ enum Wish {
     Signal(i32),
     /// Move it there, and tell how far it is; with the reason, if it is by balancing.
     Move(Target, mpsc::UnboundedSender<Result<v1::MigrationProgress, Status>>, Option<String>),
-    /// Its command is back, which has heard so much.
-    Attach(Shim, v1::JobHeard),
+    /// Its command is back, and says how far it is.
+    Attach(Box<Shim>, v1::AttachJob),
 }
 
 /// Where a job is to move.

@@ -18,6 +18,8 @@ pub(super) struct Orders {
     sent: u64,
     /// The last ones: nobody has said that they have come.
     kept: VecDeque<v1::JobInput>,
+    /// The node is about to say again that the job is stopped, as it was when it had had those up to this number.
+    stopped_at: Option<u64>,
 }
 
 // === impl Orders ===
@@ -26,7 +28,7 @@ impl Orders {
     /// Those to a node that has had so many of an earlier daemon.
     pub(super) fn after(number: Option<u64>) -> Self {
         let last = number.unwrap_or(0);
-        Self { last, sent: last, kept: VecDeque::new() }
+        Self { last, sent: last, ..Self::default() }
     }
 
     /// What is to be sent for this now; nothing, if there is no way: what is numbered goes later.
@@ -56,11 +58,34 @@ impl Orders {
         self.sent = self.last;
         self.kept.iter().cloned().collect()
     }
+
+    /// There is a way again, and the node has said how far it is.
+    pub(super) fn resumed(&mut self, resumed: &v1::JobResumed) {
+        self.stopped_at = resumed.number.filter(|_| resumed.is_stopped);
+    }
+
+    /// The node says that the job is stopped. Whether a SIGCONT is on its way that is later.
+    pub(super) fn undo_stop(&mut self) -> bool {
+        let Some(had) = self.stopped_at.take() else { return false };
+        let continues = |input: &v1::JobInput| input.kind == Some(Input::Signal(libc::SIGCONT));
+        self.kept.iter().any(|input| input.number > had && continues(input))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stop_that_is_said_again_is_undone_by_what_the_node_has_not_had() {
+        for (has, is_stopped, is_undone) in [(0, true, true), (1, true, false), (0, false, false)] {
+            let mut orders = Orders::default();
+            orders.put(Input::Signal(libc::SIGCONT), false);
+            orders.resumed(&v1::JobResumed { number: Some(has), is_stopped, ..Default::default() });
+            assert_eq!(orders.undo_stop(), is_undone, "{has} {is_stopped}");
+            assert!(!orders.undo_stop(), "the next is new");
+        }
+    }
 
     fn signals(inputs: &[v1::JobInput]) -> Vec<(i32, u64)> {
         let signal = |input: &v1::JobInput| match input.kind {

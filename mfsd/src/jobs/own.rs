@@ -27,6 +27,8 @@ pub(super) struct Recovered {
     pub(super) memory: Option<NodeName>,
     /// Its newest images.
     pub(super) kept: Option<Kept>,
+    /// What tells the process of its command from a later one with that number.
+    pub(super) command: Option<u64>,
     pub(super) running: Running,
     pub(super) wishes: mpsc::UnboundedReceiver<Wish>,
 }
@@ -97,11 +99,14 @@ impl Jobs {
         });
         let checkpoint = checkpoints::Known::of(&start, kept.as_ref());
         let (migrations, restarts) = (record.migrations, record.restarts);
-        let job = OwnJob { also, migrations, restarts, checkpoint, ..job };
+        let state = if record.is_stopped { State::Stopped } else { State::Running };
+        let job = OwnJob { also, state, migrations, restarts, checkpoint, ..job };
         let running = Running { jobs: Arc::clone(self), number, ended: None };
         let mut inner = self.inner.lock();
         inner.own.insert(number, job);
-        inner.recovered.push(Recovered { start, node, target, memory, kept, running, wishes });
+        let command = record.command_inode;
+        let recovered = Recovered { start, node, target, memory, kept, command, running, wishes };
+        inner.recovered.push(recovered);
     }
 }
 

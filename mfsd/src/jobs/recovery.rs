@@ -39,7 +39,8 @@ pub(crate) fn begin(node: &Arc<Node>) {
 }
 
 async fn go_on(node: Arc<Node>, recovered: Recovered) -> anyhow::Result<()> {
-    let Recovered { start, node: source, target, memory, kept, running, wishes } = recovered;
+    let Recovered { start, node: source, target, memory, kept, command, running, wishes } =
+        recovered;
     let own = node.credentials().identity().name().clone();
     // If it was let go elsewhere when the daemon ended, it runs there or nowhere: that node may have it no more because
     // it has run there, and then it must not go on from where it stood.
@@ -55,6 +56,7 @@ async fn go_on(node: Arc<Node>, recovered: Recovered) -> anyhow::Result<()> {
     let caller = start.caller.clone().context("its record does not name its user")?;
     let start = StartJob { caller: None, ..start };
     let mut carried = Carried::new(node, start, caller, running, wishes, None, None);
+    carried.awaits(command);
     if let Some(keeping) = &mut carried.keeping {
         keeping.newest = kept;
     }
@@ -120,7 +122,7 @@ pub(super) async fn attach(
     }
     let (outputs, receiver) = mpsc::channel(IN_FLIGHT);
     let shim = Shim::new(caller.clone(), inbound, outputs);
-    let wish = Wish::Attach(shim, attach.heard.unwrap_or_default());
+    let wish = Wish::Attach(Box::new(shim), attach.clone());
     match node.jobs.wish(id.number, wish, caller.uid) {
         Ok(()) => Ok(receiver),
         Err(Denied::NoJob) => {

@@ -9,7 +9,7 @@ use mfs_proto::v1::job_output::Kind as Output;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::waker::Waker;
+use super::waker::{Process, Waker};
 
 /// The two directions.
 #[derive(Debug)]
@@ -84,8 +84,8 @@ impl Shim {
         match &mut self.standing {
             Standing::Runs => {}
             Standing::Stopped => {
-                let woken = |waker| Standing::Woken { _waker: waker, again: None };
-                self.standing = Waker::of(&self.process).map_or(Standing::Stopped, woken);
+                let woken = |it| Standing::Woken { _waker: Waker::of(it), again: None };
+                self.standing = Process::of(&self.process).map_or(Standing::Stopped, woken);
             }
             Standing::Woken { again, .. } => *again = None,
         }
@@ -93,6 +93,7 @@ impl Shim {
 
     /// It has said SIGCONT. Whether that is for the job.
     pub(super) async fn is_continued(&mut self) -> bool {
+        self.say(Output::Continued(v1::JobContinued {})).await; // that it is gone is seen next
         let Standing::Woken { again, .. } = self.standing else {
             self.standing = Standing::Runs;
             return true;

@@ -160,7 +160,8 @@ impl State {
     pub(super) fn again(&mut self, heard: v1::JobHeard) -> VecDeque<Output> {
         self.heard(heard);
         let (received, number) = (self.input.position(), Some(self.number));
-        let resumed = v1::JobResumed { received, pid: self.pid, number };
+        let is_stopped = matches!(self.stopped, Some(Output::Stopped(_)));
+        let resumed = v1::JobResumed { received, pid: self.pid, number, is_stopped };
         let piece = |(at, bytes)| v1::JobBytes { at, bytes };
         let mut says = VecDeque::from([Output::Resumed(resumed)]);
         says.extend(self.output.kept().map(piece).map(Output::Output));
@@ -213,7 +214,7 @@ mod tests {
         state.said(Output::Taken(4));
         assert_eq!(state.said(Output::Taken(2)), Output::Taken(6));
         let says: Vec<Output> = state.again(v1::JobHeard { output: 3, error: 0, taken: 0 }).into();
-        let resumed = v1::JobResumed { received: 0, pid: 7, number: Some(0) };
+        let resumed = v1::JobResumed { received: 0, pid: 7, number: Some(0), is_stopped: true };
         assert_eq!(
             says,
             [

@@ -43,9 +43,9 @@ impl Session {
         let mut is_told = false;
         loop {
             tokio::select! {
-                way = again(daemon, self.id(), self.heard()) => match way {
+                way = again(daemon, self.attachment()) => match way {
                     Ok(Some(way)) => {
-                        self.way = way;
+                        self.attached(way);
                         return Ok(());
                     }
                     Ok(None) => {}
@@ -71,12 +71,12 @@ impl Session {
 }
 
 /// Tries to go on with a job; `None`: the daemon is not there yet.
-async fn again(daemon: &Daemon, id: &str, heard: v1::JobHeard) -> anyhow::Result<Option<Way>> {
+async fn again(daemon: &Daemon, attach: v1::AttachJob) -> anyhow::Result<Option<Way>> {
     tokio::time::sleep(TRY_AGAIN).await;
     let Ok(mut mfsd) = connect(daemon).await else { return Ok(None) };
     let (inputs, received) = mpsc::channel(IN_FLIGHT);
-    let attach = Input::Attach(v1::AttachJob { id: id.to_owned(), heard: Some(heard) });
-    let first = tokio_stream::once(message(attach));
+    let id = attach.id.clone();
+    let first = tokio_stream::once(message(Input::Attach(attach)));
     let inbound = tokio_stream::StreamExt::chain(first, ReceiverStream::new(received));
     match mfsd.run(inbound).await {
         Ok(outputs) => Ok(Some(Way { inputs, outputs: outputs.into_inner() })),

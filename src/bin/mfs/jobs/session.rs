@@ -36,7 +36,7 @@ pub(super) struct Way {
 
 /// A program that runs.
 pub(super) struct Session {
-    pub(super) way: Way,
+    way: Way,
     /// The job; empty until it runs.
     id: String,
     /// What is to be sent.
@@ -52,6 +52,8 @@ pub(super) struct Session {
     error: Received,
     /// Of both, when it was last said.
     told: u64,
+    /// This command had stopped with the program, and the daemon may not know that it was continued.
+    was_continued: bool,
     pub(super) screen: Screen,
     doubt: Doubt,
 }
@@ -85,6 +87,7 @@ impl Session {
             output: Received::default(),
             error: Received::default(),
             told: 0,
+            was_continued: false,
             screen,
             doubt,
         }
@@ -198,6 +201,7 @@ impl Session {
             }
             Output::Resumed(resumed) => self.resumed(resumed.received),
             Output::Stopped(signal) => self.stop(signal)?,
+            Output::Continued(_) => self.was_continued = false,
             Output::Notice(sentence) => self.screen.tell(&sentence),
             Output::Ended(ended) => return Ok(Some(ended)),
             // Between nodes only.
@@ -217,6 +221,8 @@ impl Session {
         if self.screen.is_running && self.screen.size().is_some() && !self.screen.waits() {
             self.put_size();
             self.unsent.push_back(Input::Foreground(true));
+        } else if self.screen.is_background() {
+            self.unsent.push_back(Input::Foreground(false));
         }
     }
 
@@ -238,9 +244,22 @@ impl Session {
     }
 
     /// What has arrived.
-    pub(super) const fn heard(&self) -> v1::JobHeard {
+    const fn heard(&self) -> v1::JobHeard {
         let (output, error) = (self.output.position(), self.error.position());
         v1::JobHeard { output, error, taken: self.taken }
+    }
+
+    /// How far it is, for a new daemon.
+    pub(super) fn attachment(&self) -> v1::AttachJob {
+        let was_continued = self.was_continued;
+        v1::AttachJob { id: self.id.clone(), heard: Some(self.heard()), was_continued }
+    }
+
+    /// A daemon has heard that.
+    pub(super) fn attached(&mut self, way: Way) {
+        self.way = way;
+        self.was_continued = false;
+        self.unsent.retain(|input| *input != Input::Signal(libc::SIGCONT));
     }
 
     fn put_size(&mut self) {
@@ -276,6 +295,7 @@ impl Session {
     /// Stops this command as the program was stopped, until it is continued (`fg`, `bg`).
     fn stop(&mut self, signal: i32) -> anyhow::Result<()> {
         self.screen.stop(signal);
+        self.was_continued = true;
         self.look_at_the_terminal()?;
         if self.screen.waits() {
             self.unsent.push_back(Input::Foreground(false));
