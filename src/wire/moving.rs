@@ -16,6 +16,10 @@ pub const MAX_UNREAD: usize = 2 << 20;
 
 /// Most bytes of each stream that a host keeps until they have arrived. More are not read from the job.
 pub const MAX_UNHEARD: usize = 256 << 10;
+
+/// The same with what lay in its pipe when it stopped, ended or was frozen.
+pub const MAX_KEPT: usize = 768 << 10;
+
 /// Most pages that are asked for at once: a mebibyte, and as many as CRIU asks for by itself.
 pub const MAX_PAGES: u32 = 256;
 
@@ -202,7 +206,7 @@ impl TryFrom<v1::JobFrozen> for JobFrozen {
         let streams = Streams { input, output, error, orders, reports };
         let kept = |field, kept: Option<v1::JobBytes>| {
             let v1::JobBytes { at, bytes } = kept.unwrap_or_default();
-            field::length_at_most(field, bytes.len(), MAX_UNHEARD)?;
+            field::length_at_most(field, bytes.len(), MAX_KEPT)?;
             Ok((at, bytes))
         };
         let v1::JobFrozen { bytes, unread, following, received, cpu_us, migrations, .. } = frozen;
@@ -306,7 +310,7 @@ mod tests {
         assert!(JobFrozen::try_from(few).is_err());
         let much = JobFrozen { unread: vec![0; MAX_UNREAD + 1].into(), ..frozen() };
         assert!(JobFrozen::try_from(v1::JobFrozen::from(much)).is_err());
-        let kept = (0, vec![0; MAX_UNHEARD + 1].into());
+        let kept = (0, vec![0; MAX_KEPT + 1].into());
         let flows = Flows { output: kept, ..Flows::default() };
         let much = v1::JobFrozen::from(JobFrozen { flows, ..frozen() });
         assert!(JobFrozen::try_from(much).is_err());

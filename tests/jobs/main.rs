@@ -20,6 +20,7 @@ mod post_copy;
 mod silent;
 mod stops;
 mod terminal;
+mod unread;
 mod view;
 mod watches;
 

@@ -121,7 +121,7 @@ fn a_command_that_is_stopped_is_waited_for_by_a_new_daemon() {
 }
 
 #[test]
-fn a_command_that_waits_for_its_reader_is_waited_for_by_a_new_daemon() {
+fn a_command_that_waits_for_its_reader_keeps_its_job_at_a_new_daemon() {
     let cluster = Setup::nodes(2).up();
     let job = Moving::begin(&cluster, PROGRAM);
     job.n1.run("echo >/data/enough");

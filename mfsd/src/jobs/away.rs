@@ -1,5 +1,5 @@
-//! `Away`: the command of a job from when this daemon has begun anew until it is back. One that is stopped, or waits for
-//! a reader of its output, takes any time for that.
+//! `Away`: the command of a job from when this daemon has begun anew until it is back. One that is stopped takes any
+//! time for that.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -14,16 +14,14 @@ use mfs::jobs::migration::Memory;
 use mfs::wire::moving::{FreezeJob, JobFrozen};
 use mfs_proto::v1::job_output::Kind as Output;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
-use rustix::io::ioctl_fionread;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::criu::{Then, Tree};
-use super::host::{Guest, PIECE};
+use super::host::Guest;
 use super::images::Images;
-use super::pipes::{of_error, of_output};
 use super::{Jobs, locks, processes, sizes};
 use crate::node::Node;
 
@@ -132,10 +130,11 @@ impl Guest {
         (unread, stopped): (Bytes, Vec<u32>),
     ) -> anyhow::Result<()> {
         // What it has written until now goes before its images, but whoever reads it slowly does not hold the job.
-        let written = [&self.init.output, &self.init.error].map(ioctl_fionread);
+        let written = self.written();
         let frozen = async {
             held.let_go().await?;
             stop_again(self.first, &stopped).await;
+            self.pass_on(written).await?;
             let bytes = images.bytes()?;
             let frozen = JobFrozen::of_images(bytes, self.init.streams);
             let flows = self.flows();
@@ -143,33 +142,12 @@ impl Guest {
         };
         match frozen.await {
             Ok(frozen) => {
-                let [output, error] = written;
-                self.pass_on(&self.init.output, output?, of_output).await?;
-                self.pass_on(&self.init.error, error?, of_error).await?;
                 self.withdraw_checkpoint();
                 self.checkpoint = Some(order.token);
                 self.jobs.offers.put(order.token, order.target, Arc::new(images));
                 self.outputs.send(Output::Frozen(frozen.told(order.token))).await?;
             }
             Err(error) => self.not_frozen(error).await?,
-        }
-        Ok(())
-    }
-
-    /// Sends so much of what lies in a pipe, and no more: it may be written faster than it is read.
-    async fn pass_on(
-        &self,
-        pipe: &pipe::Receiver,
-        mut length: u64,
-        as_output: fn(Bytes) -> Output,
-    ) -> anyhow::Result<()> {
-        let mut piece = vec![0; PIECE];
-        while length > 0 {
-            let most = usize::try_from(length).map_or(PIECE, |length| length.min(PIECE));
-            // Past the runtime, which may not have been told yet that there is something.
-            let Ok(got @ 1..) = rustix::io::read(pipe, &mut piece[..most]) else { break };
-            length -= got as u64;
-            self.outputs.send(as_output(Bytes::copy_from_slice(&piece[..got]))).await?;
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use mfs::wire::moving::{Flows, FreezeJob, JobFrozen, MAX_UNREAD, Purpose, Restor
 use mfs_proto::v1;
 use mfs_proto::v1::job_input::Kind as Input;
 use mfs_proto::v1::job_output::Kind as Output;
+use rustix::io::ioctl_fionread;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,15 +28,12 @@ use super::images::Images;
 use super::init::{Heard, Init};
 use super::locks::Parking;
 use super::pages::{Feed, Offered};
-use super::pipes::{may_read, may_write, next_piece, of_error, of_output, pass};
+use super::pipes::{Outflow, may_write};
 use super::restored::Restoring;
 use super::session::{self, Inputs, Line, Session};
 use super::setup::setup;
 use super::{Brought, Hosting, Jobs, KILL, fetch, home, obstacles, processes};
 use crate::node::Node;
-
-/// Most bytes of one message.
-pub(super) const PIECE: usize = 64 << 10;
 
 /// Messages on their way to the home: what more is written waits in the job's own pipes.
 const IN_FLIGHT: usize = 8;
@@ -79,7 +77,8 @@ pub(super) struct Guest {
     pending: BytesMut,
     /// Nothing comes after it.
     input_has_ended: bool,
-    has_ended: HasEnded,
+    /// Its standard output and its standard error.
+    outflows: [Outflow; 2],
     /// What its first process has said before it was known.
     early: VecDeque<Report>,
     /// The first process; 0 until it is known.
@@ -99,13 +98,6 @@ pub(super) struct Guest {
 struct Following {
     _images: Images,
     feed: Feed,
-}
-
-/// Streams that nobody can write to any more.
-#[derive(Debug, Default)]
-struct HasEnded {
-    output: bool,
-    error: bool,
 }
 
 /// How far it is.
@@ -159,12 +151,16 @@ pub(super) fn host(
     };
     let patience = if job.is_restartable { session::BRIEF } else { session::PATIENCE };
     let line = Line { inputs, outputs };
-    let session = Session::new(node, id, line, (flows, unread), patience, to_guest, from_guest);
+    let (output, output_arrived) = Outflow::new(Output::Output, &flows.output);
+    let (error, error_arrived) = Outflow::new(Output::Error, &flows.error);
+    let guest = (to_guest, [output_arrived, error_arrived]);
+    let session = Session::new(node, id, line, (flows, unread), patience, guest, from_guest);
     tokio::spawn(session.run());
     let node = Arc::clone(node);
     tokio::spawn(async move {
         let inputs = ReceiverStream::new(from_home);
-        let ended = async { Guest::come(&node, job, coming, &sender).await?.run(inputs).await };
+        let guest = Guest::come(&node, job, coming, &sender, [output, error]);
+        let ended = async { guest.await?.run(inputs).await };
         let ended =
             ended.await.unwrap_or_else(|error| job_failed(format!("{error:#}"), CANNOT_RUN));
         let _ = sender.send(Output::Ended(ended)).await; // or the home is gone
@@ -192,6 +188,7 @@ impl Guest {
         job: Hosted,
         coming: Coming,
         outputs: &Sender<Output>,
+        outflows: [Outflow; 2],
     ) -> anyhow::Result<Self> {
         let node = Arc::clone(node);
         let (jobs, scratch) = (Arc::clone(&node.jobs), node.jobs.scratch.clone());
@@ -240,7 +237,7 @@ impl Guest {
             init,
             pending,
             input_has_ended: false,
-            has_ended: HasEnded::default(),
+            outflows,
             early: VecDeque::new(),
             first: 0,
             home,
@@ -267,6 +264,7 @@ impl Guest {
                 continue;
             }
             let (init, outputs) = (&mut self.init, &self.outputs);
+            let [output, error] = &mut self.outflows;
             let dump = async {
                 match &mut self.stage {
                     Stage::Freezes { dump, .. } => dump.await,
@@ -283,12 +281,8 @@ impl Guest {
                     let dumped = dumped.map_err(Into::into).and_then(|dumped| dumped);
                     self.dumped(dumped).await?;
                 }
-                Ok(permit) = may_read(&init.output, outputs), if is_known && !self.has_ended.output => {
-                    self.has_ended.output = pass(&init.output, permit, of_output);
-                }
-                Ok(permit) = may_read(&init.error, outputs), if is_known && !self.has_ended.error => {
-                    self.has_ended.error = pass(&init.error, permit, of_error);
-                }
+                Some(permit) = output.may_read(&init.output, outputs), if is_known => output.pass(&init.output, permit),
+                Some(permit) = error.may_read(&init.error, outputs), if is_known => error.pass(&init.error, permit),
                 Ok(()) = may_write(init.input.as_ref(), &self.pending), if is_known => self.give().await?,
                 input = inputs.next() => match input {
                     Some(kind) => self.take(kind).await?,
@@ -342,7 +336,7 @@ impl Guest {
                 };
                 if is_stopped {
                     // What it has shown comes first: whoever is told shows nothing more.
-                    self.written().await?;
+                    let _ = self.pass_on(self.written()).await; // or nobody reads it
                     self.outputs.send(Output::Stopped(signal)).await?;
                 }
             }
@@ -461,28 +455,21 @@ impl Guest {
 
     /// Sends the rest that it has written, when nobody can write more.
     async fn rest(&mut self) -> anyhow::Result<()> {
-        for (pipe, as_output) in
-            [(&self.init.output, of_output as fn(Bytes) -> Output), (&self.init.error, of_error)]
-        {
-            while let Some(bytes) = next_piece(pipe).await {
-                self.outputs.send(as_output(bytes)).await?;
-            }
-        }
-        Ok(())
+        let [output, error] = &mut self.outflows;
+        output.pass_all(&self.init.output, &self.outputs).await?;
+        error.pass_all(&self.init.error, &self.outputs).await
     }
 
-    /// Sends what it has written so far.
-    async fn written(&self) -> anyhow::Result<()> {
-        for (pipe, as_output) in
-            [(&self.init.output, of_output as fn(Bytes) -> Output), (&self.init.error, of_error)]
-        {
-            let mut piece = vec![0; PIECE];
-            // Past the runtime, which may not have been told yet that there is something.
-            while let Ok(length @ 1..) = rustix::io::read(pipe, &mut piece) {
-                self.outputs.send(as_output(Bytes::copy_from_slice(&piece[..length]))).await?;
-            }
-        }
-        Ok(())
+    /// How many bytes lie in the pipes of its standard output and its standard error.
+    pub(super) fn written(&self) -> [u64; 2] {
+        [&self.init.output, &self.init.error].map(|pipe| ioctl_fionread(pipe).unwrap_or(0))
+    }
+
+    /// Sends so many of them; an error if nobody reads them.
+    pub(super) async fn pass_on(&mut self, written: [u64; 2]) -> anyhow::Result<()> {
+        let [output, error] = &mut self.outflows;
+        output.pass_on(&self.init.output, written[0], &self.outputs).await?;
+        error.pass_on(&self.init.error, written[1], &self.outputs).await
     }
 
     /// Begins to make images.
@@ -531,7 +518,10 @@ impl Guest {
         let Stage::Freezes { order, before, runs_on, .. } = stage else { return Ok(()) };
         let (first, streams) = (self.first, self.init.streams);
         let moves = match dumped {
-            Ok(Still::Moves(dumped)) => dumped.frozen(&self.jobs, order, first, streams),
+            Ok(Still::Moves(dumped)) => {
+                let passed = if runs_on { Ok(()) } else { self.pass_on(self.written()).await };
+                passed.and_then(|()| dumped.frozen(&self.jobs, order, first, streams))
+            }
             Ok(Still::RunsOn(images, held)) => {
                 return match processes::unread(first, streams.input) {
                     Ok(unread) => {
@@ -545,7 +535,6 @@ impl Guest {
         };
         match moves {
             Ok((frozen, Dumped { images, locks, .. }, memory)) if !runs_on => {
-                self.written().await?;
                 let unread = [&frozen.unread[..], &self.pending[..]].concat().into();
                 self.jobs.offers.put(order.token, order.target, Arc::new(images));
                 self.stage = Stage::Frozen { order, before, _locks: locks, _memory: memory };

@@ -19,6 +19,7 @@ use mfs_proto::v1;
 use mfs_proto::v1::job_input::Kind as Input;
 use mfs_proto::v1::job_output::Kind as Output;
 use tokio::sync::mpsc::{self, OwnedPermit};
+use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt};
 
 use super::home;
@@ -61,6 +62,8 @@ pub(super) struct Session {
     /// To who runs it, and from there.
     guest: mpsc::Sender<Input>,
     outputs: mpsc::Receiver<Output>,
+    /// Tell him how far standard output and standard error have arrived: he sends only so much more.
+    arrived: [watch::Sender<u64>; 2],
     calls: mpsc::Receiver<Call>,
     line: Option<Line>,
     to_say: VecDeque<Output>,
@@ -115,7 +118,7 @@ impl Session {
         line: Line,
         (flows, unread): (Flows, usize),
         patience: Duration,
-        guest: mpsc::Sender<Input>,
+        (guest, arrived): (mpsc::Sender<Input>, [watch::Sender<u64>; 2]),
         outputs: mpsc::Receiver<Output>,
     ) -> Self {
         let state = State::new(flows, unread);
@@ -125,6 +128,7 @@ impl Session {
             id,
             guest,
             outputs,
+            arrived,
             line: Some(line),
             to_say: VecDeque::new(),
             to_give: VecDeque::new(),
@@ -146,6 +150,9 @@ impl Session {
 
     /// The next thing that happens.
     async fn step(&mut self) -> Then {
+        for (told, now) in self.arrived.iter().zip(self.state.arrived()) {
+            told.send_if_modified(|told| std::mem::replace(told, now) != now);
+        }
         let may_say = self.to_say.is_empty();
         let may_hear = self.to_give.len() < MOST_WAITING;
         let may_give = !self.to_give.is_empty();
@@ -155,7 +162,7 @@ impl Session {
             Some(call) = self.calls.recv() => Event::Called(call),
             permit = reserve(to_home.clone()), if !may_say => Event::MaySay(permit),
             Ok(permit) = self.guest.clone().reserve_owned(), if may_give => Event::MayGive(permit),
-            said = self.outputs.recv(), if may_say && self.state.has_room() => Event::Said(said),
+            said = self.outputs.recv(), if may_say && !self.state.has_ended() => Event::Said(said),
             heard = next_of(self.line.as_mut()), if may_hear => Event::Heard(heard),
             () = gone(to_home) => Event::Heard(None),
             is_wanted = asked(&mut self.asks) => Event::Asked(is_wanted),

@@ -4,12 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use mfs::jobs::{Received, Sent};
-use mfs::wire::moving::{Flows, MAX_UNHEARD};
+use mfs::wire::moving::Flows;
 use mfs_proto::v1;
 use mfs_proto::v1::job_input::Kind as Input;
 use mfs_proto::v1::job_output::Kind as Output;
-
-use crate::jobs::host::PIECE;
 
 /// What a home is told when it goes on.
 #[derive(Debug, Default)]
@@ -78,9 +76,9 @@ impl State {
         self.ended.is_some()
     }
 
-    /// Whether more may be read from the job.
-    pub(super) fn has_room(&self) -> bool {
-        self.output.len().max(self.error.len()) + PIECE <= MAX_UNHEARD && self.ended.is_none()
+    /// How far standard output and standard error have arrived.
+    pub(super) fn arrived(&self) -> [u64; 2] {
+        [&self.output, &self.error].map(|sent| sent.position() - sent.len() as u64)
     }
 
     /// Takes note of what the home says.
@@ -230,7 +228,7 @@ mod tests {
         state.said(Output::Ended(v1::JobEnded::default()));
         let last = state.again(v1::JobHeard { output: 5, error: 0, taken: 0 }).pop_back();
         assert_eq!(last, Some(Output::Ended(v1::JobEnded::default())));
-        assert!(!state.has_room(), "nothing follows its end");
+        assert_eq!(state.arrived(), [5, 0]);
     }
 
     #[test]
@@ -292,15 +290,5 @@ mod tests {
         assert_eq!(hear(&mut new, Input::Input(piece(0, "input"))), Word::Known);
         let later = Input::Input(piece(5, "later"));
         assert_eq!(hear(&mut new, later.clone()), Word::ToGuest(later));
-    }
-
-    #[test]
-    fn a_job_that_nobody_hears_is_not_read_for_ever() {
-        let mut state = State::default();
-        while state.has_room() {
-            let bytes = Bytes::from(vec![0; PIECE]);
-            state.said(Output::Error(v1::JobBytes { at: 0, bytes }));
-        }
-        assert!(state.error.len() <= MAX_UNHEARD);
     }
 }

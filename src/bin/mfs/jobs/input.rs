@@ -13,9 +13,9 @@ use super::screen::{LOOK_AGAIN, is_background};
 const PIECE: usize = 32 << 10;
 
 /// Carries it, on a thread that ends with this command. An empty piece is the end.
-pub(super) fn take(pieces: mpsc::Sender<Bytes>, window: Arc<Semaphore>) {
+pub(super) fn take(pieces: mpsc::Sender<Bytes>, window: Arc<Semaphore>) -> io::Result<()> {
     let runtime = tokio::runtime::Handle::current();
-    std::thread::spawn(move || {
+    std::thread::Builder::new().spawn(move || {
         let mut piece = vec![0; PIECE];
         loop {
             wait_until_it_may_be_read();
@@ -35,7 +35,8 @@ pub(super) fn take(pieces: mpsc::Sender<Bytes>, window: Arc<Semaphore>) {
                 return;
             }
         }
-    });
+    })?;
+    Ok(())
 }
 
 /// Waits until there is something to read that this command may read: it is no terminal, or this command is in

@@ -7,6 +7,7 @@ mod doubt;
 mod input;
 mod kill;
 mod migrate;
+mod output;
 mod place;
 mod ps;
 mod rows;

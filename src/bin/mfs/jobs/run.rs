@@ -18,6 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::doubt::Doubt;
+use super::output::Backlog;
 use super::screen::{LOOK_AGAIN, Screen};
 use super::session::{Session, Way};
 use super::{along, connect, place, sys};
@@ -115,10 +116,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         tokio::select! {
             heard = session.step() => match heard {
                 Ok(None) => {}
-                Ok(Some(output)) => if let Some(ended) = session.take(output)? {
-                    return Ok(ExitCode::from(session.end(&ended)));
+                Ok(Some(news)) => if let Some(ended) = session.take(news).await? {
+                    return session.end(&ended, &mut signals).await.map(ExitCode::from);
                 },
-                Err(_) => session.come_back(&daemon, &mut signals).await?,
+                Err(_) => if let Err(error) = session.come_back(&daemon, &mut signals).await {
+                    session.write_the_rest(&mut signals).await?;
+                    return Err(error);
+                },
             },
             number = signals.next() => session.signal(number),
             () = tokio::time::sleep(LOOK_AGAIN), if session.screen.waits() => {
@@ -140,6 +144,7 @@ async fn begin(args: Args) -> anyhow::Result<Begun> {
     let screen = if detached { Screen::none() } else { Screen::of_this_command() };
     let wanted = place::wanted(args.node, args.near, args.cpu, args.io, args.stay)?;
     let program = along::program(args.command, &screen, args.output, ignored)?;
+    let backlog = Backlog::new().context("cannot start a thread")?;
     let mut mfsd = connect(&args.daemon).await?;
     let start = StartJob {
         program,
@@ -162,13 +167,13 @@ async fn begin(args: Args) -> anyhow::Result<Begun> {
         return signals.may_end(detach(&mut outputs)).await.map(Begun::Ended);
     }
     let doubt = Doubt::none(args.daemon.runtime().to_owned());
-    let mut session = Box::new(Session::new(Way { inputs, outputs }, screen, doubt));
+    let mut session = Box::new(Session::new(Way { inputs, outputs }, screen, backlog, doubt));
     while session.id().is_empty() {
         tokio::select! {
-            heard = session.step() => if let Some(output) = heard?
-                && let Some(ended) = session.take(output)?
+            heard = session.step() => if let Some(news) = heard?
+                && let Some(ended) = session.take(news).await?
             {
-                return Ok(Begun::Ended(ExitCode::from(session.end(&ended))));
+                return Ok(Begun::Ended(session.end(&ended, &mut signals).await?.into()));
             },
             number = signals.next() => session.signal(number),
         }

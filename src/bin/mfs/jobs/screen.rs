@@ -4,7 +4,7 @@
 //! command is here; in the background it stops there when it reads, and this command with it.
 
 use std::borrow::Cow;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use mfs::jobs::{Modes, Terminal};
@@ -108,9 +108,14 @@ impl Screen {
 
     /// Tells a person something of the job, on standard error.
     pub(super) fn tell(&self, sentence: &str) {
+        out::tell(self.line(sentence));
+    }
+
+    /// How that is written, but for the end of the line.
+    pub(super) fn line(&self, sentence: &str) -> String {
         // A terminal that was taken over makes no line ends of its own.
         let [begin, end] = if self.raw.is_some() { ["\r\n", "\r"] } else { ["", ""] };
-        out::tell(format_args!("{begin}mfs: {sentence}{end}"));
+        format!("{begin}mfs: {sentence}{end}")
     }
 
     /// What is to be written of what the program's terminal shows: the terminal here makes its own line ends
@@ -136,11 +141,6 @@ impl Screen {
 /// Whether somebody else than this command's process group has this terminal; not if it is none.
 pub(super) fn is_background(terminal: impl std::os::fd::AsFd) -> bool {
     tcgetpgrp(terminal).is_ok_and(|foreground| foreground != rustix::process::getpgrp())
-}
-
-/// Writes all of it.
-pub(super) fn write(mut to: impl Write, bytes: &[u8]) -> io::Result<()> {
-    to.write_all(bytes).and_then(|()| to.flush())
 }
 
 #[cfg(test)]

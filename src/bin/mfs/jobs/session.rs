@@ -1,9 +1,11 @@
 //! `Session`: a program that runs, from the side of the command that started it. It outlives the daemon of this
 //! machine: what it has shown is counted, and what the program has not taken is kept.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -17,8 +19,9 @@ use tokio::sync::mpsc::{self, OwnedPermit};
 use tonic::{Status, Streaming};
 
 use super::doubt::Doubt;
-use super::run::{IN_FLIGHT, is_ending, message, status};
-use super::screen::{self, Screen};
+use super::output::{self, Backlog, Piece};
+use super::run::{IN_FLIGHT, Signals, is_ending, message, status};
+use super::screen::Screen;
 use super::{input, sys};
 use crate::cluster::refused;
 
@@ -27,6 +30,12 @@ const WINDOW: usize = 256 << 10;
 
 /// After so many bytes it is said that they have arrived.
 const TELL_AFTER: u64 = 32 << 10;
+
+/// That is not said while more bytes than these are not written: then the job has to wait.
+const MOST_UNWRITTEN: usize = 64 << 10;
+
+/// How long a reader is waited for when the program has stopped or ended, before it is taken for one who does not read.
+const READER_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The way to the daemon.
 pub(super) struct Way {
@@ -50,12 +59,23 @@ pub(super) struct Session {
     window: Arc<Semaphore>,
     output: Received,
     error: Received,
+    backlog: Backlog,
+    /// The signals that were taken to the program: bit n-1 for signal n.
+    passed: u64,
     /// Of both, when it was last said.
     told: u64,
     /// This command had stopped with the program, and the daemon may not know that it was continued.
     was_continued: bool,
     pub(super) screen: Screen,
     doubt: Doubt,
+}
+
+/// What is to be taken.
+pub(super) enum News {
+    /// It comes from the job.
+    Job(Output),
+    /// Some of its output is written, or cannot be.
+    Written(io::Result<()>),
 }
 
 /// What happens next.
@@ -66,6 +86,8 @@ enum Event {
     MayPut(OwnedPermit<v1::JobInput>),
     /// Standard input has more, or nothing more: then it is empty.
     Read(Bytes),
+    /// Some output is written.
+    Written(io::Result<()>),
     /// The daemon does not answer.
     Silent,
 }
@@ -74,7 +96,7 @@ enum Event {
 
 impl Session {
     /// One that is about to begin.
-    pub(super) fn new(way: Way, screen: Screen, doubt: Doubt) -> Self {
+    pub(super) fn new(way: Way, screen: Screen, backlog: Backlog, doubt: Doubt) -> Self {
         Self {
             way,
             id: String::new(),
@@ -86,6 +108,8 @@ impl Session {
             window: Arc::new(Semaphore::new(WINDOW)),
             output: Received::default(),
             error: Received::default(),
+            backlog,
+            passed: 0,
             told: 0,
             was_continued: false,
             screen,
@@ -102,7 +126,7 @@ impl Session {
     ///
     /// # Errors
     /// The daemon is gone, or refuses.
-    pub(super) async fn step(&mut self) -> anyhow::Result<Option<Output>> {
+    pub(super) async fn step(&mut self) -> anyhow::Result<Option<News>> {
         let event = tokio::select! {
             heard = self.way.outputs.message() => Event::Heard(heard),
             Ok(permit) = self.way.inputs.clone().reserve_owned(), if !self.unsent.is_empty() => {
@@ -111,6 +135,7 @@ impl Session {
             Some(piece) = next_of(&mut self.pieces), if self.unsent.len() < IN_FLIGHT => {
                 Event::Read(piece)
             }
+            written = self.backlog.shrinks() => Event::Written(written),
             () = self.doubt.confirmed() => Event::Silent,
         };
         match event {
@@ -118,8 +143,12 @@ impl Session {
                 self.doubt.heard();
                 let heard = heard.map_err(refused)?;
                 // A kind that came with a later version says nothing.
-                return Ok(heard.context("mfsd went away, and the job with it")?.kind);
+                return Ok(heard
+                    .context("mfsd went away, and the job with it")?
+                    .kind
+                    .map(News::Job));
             }
+            Event::Written(written) => return Ok(Some(News::Written(written))),
             Event::MayPut(permit) => {
                 if let Some(input) = self.unsent.pop_front() {
                     permit.send(message(input));
@@ -169,7 +198,11 @@ impl Session {
     }
 
     /// Takes what comes from the job; its end, if that has come.
-    pub(super) fn take(&mut self, output: Output) -> anyhow::Result<Option<v1::JobEnded>> {
+    pub(super) async fn take(&mut self, news: News) -> anyhow::Result<Option<v1::JobEnded>> {
+        let output = match news {
+            News::Job(output) => output,
+            News::Written(written) => return self.written(written).map(|()| None),
+        };
         match output {
             // After a restart of the daemon in the middle of a move it comes once more.
             Output::Started(_) if !self.id.is_empty() => {}
@@ -180,18 +213,19 @@ impl Session {
                 self.look_at_the_terminal()?;
                 let (sender, pieces) = mpsc::channel(1);
                 self.pieces = Some(pieces);
-                input::take(sender, Arc::clone(&self.window));
+                input::take(sender, Arc::clone(&self.window)).context("cannot start a thread")?;
             }
             Output::Output(piece) => {
                 let bytes = self.output.take(piece.at, piece.bytes);
-                let shown = self.screen.shown(&bytes);
-                let written = screen::write(io::stdout(), &shown);
-                self.written(written)?;
+                let shown = match self.screen.shown(&bytes) {
+                    Cow::Borrowed(_) => bytes,
+                    Cow::Owned(shown) => shown.into(),
+                };
+                self.show(Piece::Output(shown));
             }
             Output::Error(piece) => {
                 let bytes = self.error.take(piece.at, piece.bytes);
-                let written = screen::write(io::stderr(), &bytes);
-                self.written(written)?;
+                self.show(Piece::Error(bytes));
             }
             Output::Taken(position) => {
                 let more = position.saturating_sub(self.taken);
@@ -200,9 +234,11 @@ impl Session {
                 self.window.add_permits(usize::try_from(more).unwrap_or(0).min(WINDOW));
             }
             Output::Resumed(resumed) => self.resumed(resumed.received),
-            Output::Stopped(signal) => self.stop(signal)?,
+            Output::Stopped(signal) => self.stop(signal).await?,
             Output::Continued(_) => self.was_continued = false,
-            Output::Notice(sentence) => self.screen.tell(&sentence),
+            Output::Notice(sentence) => {
+                self.show(Piece::Error((self.screen.line(&sentence) + "\n").into()));
+            }
             Output::Ended(ended) => return Ok(Some(ended)),
             // Between nodes only.
             _ => {}
@@ -236,11 +272,42 @@ impl Session {
             }
             written => written.context("cannot write")?,
         }
-        if self.output.position() + self.error.position() >= self.told + TELL_AFTER {
-            self.told = self.output.position() + self.error.position();
+        self.ask_for_more();
+        Ok(())
+    }
+
+    fn show(&mut self, piece: Piece) {
+        self.backlog.push(piece);
+        self.ask_for_more();
+    }
+
+    fn ask_for_more(&mut self) {
+        let arrived = self.output.position() + self.error.position();
+        if arrived >= self.told + TELL_AFTER && self.backlog.len() <= MOST_UNWRITTEN {
+            self.told = arrived;
             self.unsent.push_back(Input::Heard(self.heard()));
         }
-        Ok(())
+    }
+
+    /// Whether all is written after [`READER_PATIENCE`].
+    async fn is_soon_written(&mut self) -> anyhow::Result<bool> {
+        match tokio::time::timeout(READER_PATIENCE, self.backlog.is_written()).await {
+            Ok(written) => self.written(written).map(|()| true),
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Writes what is left, however long its reader takes. Signals are this command's meanwhile.
+    pub(super) async fn write_the_rest(&mut self, signals: &mut Signals) -> anyhow::Result<()> {
+        loop {
+            tokio::select! {
+                written = self.backlog.is_written() => return self.written(written),
+                number = signals.next() => if is_ending(number) || number == libc::SIGTSTP {
+                    self.screen.leave();
+                    sys::suffer(number);
+                },
+            }
+        }
     }
 
     /// What has arrived.
@@ -275,6 +342,7 @@ impl Session {
             // Nobody needs to hear of it yet.
             number if self.id.is_empty() && is_ending(number) => sys::suffer(number),
             number => {
+                self.passed |= sys::bit(number);
                 self.unsent.push_back(Input::Signal(number));
                 if is_ending(number) {
                     self.end_is_wanted(number);
@@ -293,7 +361,9 @@ impl Session {
     }
 
     /// Stops this command as the program was stopped, until it is continued (`fg`, `bg`).
-    fn stop(&mut self, signal: i32) -> anyhow::Result<()> {
+    async fn stop(&mut self, signal: i32) -> anyhow::Result<()> {
+        // A reader in a pipeline has been stopped by the same key. A terminal is to show all before the shell's words.
+        while !self.is_soon_written().await? && self.screen.size().is_some() {}
         self.screen.stop(signal);
         self.was_continued = true;
         self.look_at_the_terminal()?;
@@ -305,16 +375,37 @@ impl Session {
     }
 
     /// The exit status. Whoever was killed is seen to have been killed.
-    pub(super) fn end(&mut self, ended: &v1::JobEnded) -> u8 {
+    ///
+    /// # Errors
+    /// Its output cannot be written.
+    pub(super) async fn end(
+        &mut self,
+        ended: &v1::JobEnded,
+        signals: &mut Signals,
+    ) -> anyhow::Result<u8> {
+        let killer = match ended.how {
+            Some(v1::job_ended::How::Killed(signal)) => Some(signal),
+            _ => None,
+        };
+        if !self.is_soon_written().await? {
+            output::widen_pipes();
+            // Who has killed it by way of this command does not want that to stay.
+            if killer.is_some_and(|signal| is_ending(signal) && self.passed & sys::bit(signal) != 0)
+            {
+                self.is_soon_written().await?;
+            } else {
+                self.write_the_rest(signals).await?;
+            }
+        }
         let held_terminal = self.screen.leave();
-        if let Some(v1::job_ended::How::Killed(signal)) = ended.how {
+        if let Some(signal) = killer {
             // A key that ends the program would have been heard by all who run together with it.
             if held_terminal && [libc::SIGINT, libc::SIGQUIT].contains(&signal) {
                 sys::tell_group(signal);
             }
             sys::suffer(signal);
         }
-        status(ended)
+        Ok(status(ended))
     }
 }
 
