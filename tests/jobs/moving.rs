@@ -469,3 +469,19 @@ fn a_program_whose_name_is_in_another_encoding_moves() {
     job.migrate("n1");
     assert_eq!(text(&job.end().stdout), "n1");
 }
+
+#[test]
+fn a_job_with_a_full_terminal_of_its_own_stays() {
+    let cluster = Setup::nodes(3).up();
+    let line = "exec python3 -c \"
+import os, pty, time
+master, slave = pty.openpty()
+os.write(slave, b'a line\\n' * 1000)
+open('/data/ready', 'w').close()
+while not os.path.exists('/data/enough'): time.sleep(0.05)
+print(len(os.read(master, 99)))\"";
+    let job = Moving::begin(&cluster, line);
+    let refused = job.n1.refused(&format!("mfs migrate {} n3", job.id));
+    assert!(refused.contains("too much lies unread in a terminal"), "{refused}");
+    assert!(job.end().status.success());
+}

@@ -185,6 +185,77 @@ fn a_person_sees_no_difference() {
     assert_eq!(near, far);
 }
 
+/// Is a slow terminal for a job that counts as fast as it can, and runs commands meanwhile. Prints whether all numbers have come,
+/// stops reading, and prints by what a signal ends it.
+const SLOW: &str = r"
+import os, pty, signal, subprocess, sys, threading, time
+signal.alarm(150)
+pid, fd = pty.fork()
+if pid == 0:
+    os.execvp('sh', ['sh', '-c', 'exec mfs run ' + sys.argv[1] + ' seq 1000000000'])
+seen, is_done = bytearray(), False
+def read():
+    while not is_done:
+        seen.extend(os.read(fd, 4096))
+        time.sleep(0.002)
+reader = threading.Thread(target=read, daemon=True)
+reader.start()
+def see(more):
+    enough = len(seen) + more
+    while len(seen) < enough: time.sleep(0.02)
+for command in sys.argv[2:]:
+    see(1 << 20)
+    subprocess.run(command, shell=True, check=True, stdout=subprocess.DEVNULL)
+see(2 << 20)
+is_done = True
+reader.join()
+lines = bytes(seen).split()[:-1]
+print([(at, line) for at, line in enumerate(lines, 1) if line != b'%d' % at][:1])
+time.sleep(1)
+os.kill(pid, signal.SIGTERM)
+print(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+";
+
+fn on_a_slow_terminal(arguments: &str) {
+    let cluster = Setup::nodes(3).up();
+    put(cluster.node(1), "/root/slow.py", SLOW);
+    assert_eq!(cluster.node(1).run(&format!("python3 /root/slow.py {arguments}")), "[]\n-15");
+}
+
+#[test]
+fn a_job_that_is_faster_than_its_terminal_moves_and_loses_nothing() {
+    on_a_slow_terminal("'-n n2' 'mfs migrate n1.1 n3' 'mfs migrate n1.1 n1' 'mfs migrate n1.1 n2'");
+}
+
+#[test]
+fn a_job_that_is_faster_than_its_terminal_loses_nothing_by_its_images() {
+    on_a_slow_terminal(
+        "'-n n2 --checkpoint 1' 'until mfs ps --json | grep -q checkpoint_age_s...[0-9]; do sleep 0.1; done'",
+    );
+}
+
+/// The key stops the reader, too, and the shell waits until all of a pipeline have stopped.
+#[test]
+fn ctrl_z_stops_a_job_whose_reader_does_not_read() {
+    let cluster = Setup::nodes(2).up();
+    let n1 = cluster.node(1);
+    let steps = [
+        (
+            READY,
+            "mfs run -n n2 -- yes | sh -c 'read line; sleep 1; echo be\\gun; exec sleep 100'\n",
+        ),
+        ("begun", "\x1a"),
+        (READY, "mfs ps | cat; kill -9 %1; exec true\n"),
+    ];
+    put(n1, "/root/session.py", include_str!("session.py"));
+    put(n1, "/root/steps.json", &serde_json::to_string(&steps).expect("they are texts"));
+    let seen = n1.run("python3 /root/session.py /root/steps.json /bin");
+    assert!(
+        seen.lines().any(|line| line.starts_with("n1.1") && line.contains("stopped")),
+        "{seen}"
+    );
+}
+
 /// Its node says again that it is stopped, which must not send it to the background.
 #[test]
 fn a_job_that_is_brought_to_the_foreground_while_its_home_is_away_stays_there() {

@@ -201,6 +201,7 @@ impl Criu {
         };
         if ended?.success() {
             watches::check(images)?;
+            super::terminals::check(images)?;
             processes::copy_program(first, images).context("its first process has no program")?;
             return timers::mend(images).context("its timers cannot be mended");
         }

@@ -263,6 +263,8 @@ impl Guest {
                 }
                 continue;
             }
+            // Its command takes over the terminal when it hears that it runs; nobody is to answer it before.
+            let runs = is_known && !matches!(self.stage, Stage::Begins);
             let (init, outputs) = (&mut self.init, &self.outputs);
             let [output, error] = &mut self.outflows;
             let dump = async {
@@ -281,8 +283,8 @@ impl Guest {
                     let dumped = dumped.map_err(Into::into).and_then(|dumped| dumped);
                     self.dumped(dumped).await?;
                 }
-                Some(permit) = output.may_read(&init.output, outputs), if is_known => output.pass(&init.output, permit),
-                Some(permit) = error.may_read(&init.error, outputs), if is_known => error.pass(&init.error, permit),
+                Some(permit) = output.may_read(&init.output, outputs), if runs => output.pass(&init.output, permit),
+                Some(permit) = error.may_read(&init.error, outputs), if runs => error.pass(&init.error, permit),
                 Ok(()) = may_write(init.input.as_ref(), &self.pending), if is_known => self.give().await?,
                 input = inputs.next() => match input {
                     Some(kind) => self.take(kind).await?,
@@ -490,9 +492,14 @@ impl Guest {
                 return Ok(self.outputs.send(Output::NotFrozen(tie.to_string())).await?);
             }
         };
+        let silenced = match self.silence_terminal().await {
+            Ok(silenced) => silenced,
+            Err(error) => return self.not_frozen(error).await,
+        };
         let before = Before::of(first, movable);
         let was = before.clone();
         let dump = tokio::spawn(async move {
+            let _silenced = silenced;
             let tree = Tree { first, movable, home: &home, user: &user };
             Ok(match order.purpose {
                 Purpose::Move => {

@@ -50,6 +50,7 @@ mod shim;
 mod sizes;
 mod steering;
 mod sys;
+mod terminals;
 mod timers;
 mod waker;
 mod watches;

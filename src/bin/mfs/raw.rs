@@ -27,6 +27,7 @@ impl Raw {
 impl Drop for Raw {
     fn drop(&mut self) {
         // The terminal may be gone; then there is nothing to restore.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Drain, &self.0);
+        // At once: what was written has been processed (drivers/tty/n_tty.c), and a terminal may never take what is being written.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }
 }

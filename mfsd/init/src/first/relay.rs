@@ -17,6 +17,9 @@ use crate::terminal::{Pair, resize};
 /// As much as a pipe takes without blocking when it is ready to be written (PIPE_BUF, pipe(7)).
 const PIECE: usize = 4096;
 
+/// Bytes of a pipe that takes all that a terminal holds, beside what fills one of the usual size.
+const WITH_THE_REST: usize = 256 << 10;
+
 /// What lies between a terminal and the daemon.
 #[derive(Debug)]
 pub(super) struct Relay {
@@ -100,6 +103,8 @@ impl Relay {
     /// Passes on the rest that the terminal shows when everybody who wrote on it has ended; stops when `gone`
     /// hangs up.
     pub(super) fn finish(mut self, gone: &impl AsFd) {
+        // The end is reported after that, and is not to wait for a reader.
+        let _ = rustix::pipe::fcntl_setpipe_size(&self.output, WITH_THE_REST); // or it does
         loop {
             self.show();
             if self.shown.is_empty() && !is_ready(&self.master, PollFlags::IN) {

@@ -14,6 +14,7 @@ use mfs_proto::v1::job_input::Kind as Input;
 use mfs_proto::v1::job_output::Kind as Output;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -112,6 +113,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(CANNOT_RUN));
         }
     };
+    // However much the job has to say meanwhile.
+    let mut look_at = Instant::now() + LOOK_AGAIN;
     loop {
         tokio::select! {
             heard = session.step() => match heard {
@@ -125,8 +128,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 },
             },
             number = signals.next() => session.signal(number),
-            () = tokio::time::sleep(LOOK_AGAIN), if session.screen.waits() => {
-                session.look_at_the_terminal()?;
+            () = tokio::time::sleep_until(look_at), if session.screen.waits() => {
+                session.look_at_the_terminal().await?;
+                look_at = Instant::now() + LOOK_AGAIN;
             }
         }
     }

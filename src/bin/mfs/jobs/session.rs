@@ -210,7 +210,7 @@ impl Session {
             Output::Started(started) => {
                 self.id = started.id;
                 self.screen.is_running = true;
-                self.look_at_the_terminal()?;
+                self.look_at_the_terminal().await?;
                 let (sender, pieces) = mpsc::channel(1);
                 self.pieces = Some(pieces);
                 input::take(sender, Arc::clone(&self.window)).context("cannot start a thread")?;
@@ -352,8 +352,13 @@ impl Session {
     }
 
     /// Takes over the terminal, if it can be had now.
-    pub(super) fn look_at_the_terminal(&mut self) -> anyhow::Result<()> {
-        if self.screen.waits() && self.screen.take_over()? {
+    pub(super) async fn look_at_the_terminal(&mut self) -> anyhow::Result<()> {
+        if !self.screen.waits() || self.screen.is_background() {
+            return Ok(());
+        }
+        // What waits has the line ends for the terminal as it is now.
+        while !self.is_soon_written().await? {}
+        if self.screen.take_over()? {
             self.put_size();
             self.unsent.push_back(Input::Foreground(true));
         }
@@ -366,7 +371,7 @@ impl Session {
         while !self.is_soon_written().await? && self.screen.size().is_some() {}
         self.screen.stop(signal);
         self.was_continued = true;
-        self.look_at_the_terminal()?;
+        self.look_at_the_terminal().await?;
         if self.screen.waits() {
             self.unsent.push_back(Input::Foreground(false));
         }
