@@ -155,6 +155,16 @@ fn a_stopped_job_that_a_new_daemon_has_to_restart_waits_until_it_is_continued() 
 }
 
 #[test]
+fn a_job_goes_on_although_that_cannot_be_told() {
+    let cluster = Setup::nodes(2).up();
+    let job = Kept::begin_as(&cluster, "sh -c 'exec \"$@\" 2>/dev/full' -", "1", COUNTER);
+    job.has_a_new_image();
+    cluster.node(2).kill_daemon();
+    job.is_restarted(1);
+    assert_eq!(job.end().status.code(), Some(7));
+}
+
+#[test]
 fn a_job_goes_on_when_its_nodes_die_one_after_the_other() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);

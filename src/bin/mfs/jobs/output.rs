@@ -17,6 +17,8 @@ pub(super) enum Piece {
     Output(Bytes),
     /// To standard error.
     Error(Bytes),
+    /// The same, from this command: a job is not to end because that cannot be written.
+    Notice(Bytes),
 }
 
 /// What is not written yet. It is written in order, whichever stream it is for: both may lead to one reader.
@@ -43,6 +45,7 @@ impl Backlog {
                 let written = match piece {
                     Piece::Output(bytes) => write(io::stdout(), &bytes),
                     Piece::Error(bytes) => write(io::stderr(), &bytes),
+                    Piece::Notice(bytes) => write(io::stderr(), &bytes).or(Ok(bytes.len())),
                 };
                 // Nothing may follow a gap.
                 if written.is_err() | sender.send(written).is_err() {
@@ -60,7 +63,7 @@ impl Backlog {
 
     /// Adds it. Who calls keeps it short.
     pub(super) fn push(&mut self, piece: Piece) {
-        let (Piece::Output(bytes) | Piece::Error(bytes)) = &piece;
+        let (Piece::Output(bytes) | Piece::Error(bytes) | Piece::Notice(bytes)) = &piece;
         self.length += bytes.len();
         let _ = self.pieces.send(piece); // why not is told by `shrinks`
     }

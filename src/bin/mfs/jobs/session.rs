@@ -142,11 +142,9 @@ impl Session {
             Event::Heard(heard) => {
                 self.doubt.heard();
                 let heard = heard.map_err(refused)?;
+                let heard = heard.context("mfsd went away, and the job with it")?;
                 // A kind that came with a later version says nothing.
-                return Ok(heard
-                    .context("mfsd went away, and the job with it")?
-                    .kind
-                    .map(News::Job));
+                return Ok(heard.kind.map(News::Job));
             }
             Event::Written(written) => return Ok(Some(News::Written(written))),
             Event::MayPut(permit) => {
@@ -237,7 +235,7 @@ impl Session {
             Output::Stopped(signal) => self.stop(signal).await?,
             Output::Continued(_) => self.was_continued = false,
             Output::Notice(sentence) => {
-                self.show(Piece::Error((self.screen.line(&sentence) + "\n").into()));
+                self.show(Piece::Notice((self.screen.line(&sentence) + "\n").into()));
             }
             Output::Ended(ended) => return Ok(Some(ended)),
             // Between nodes only.
