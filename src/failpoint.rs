@@ -44,6 +44,9 @@ pub enum Point {
     Recalled,
     /// A mount has found where a name leads to, and has not told the kernel.
     Found,
+    /// A mount that is asked for attributes has no doubt about the names of the file, and has not looked whether it knows them. The
+    /// operation is `Again` if that is no directory, and who asks has missed something.
+    Undoubted,
     /// A mount is about to have the kernel drop pages.
     Drop,
     /// A mount is about to have the kernel ask again for attributes, on a thread of its own.
@@ -161,7 +164,7 @@ pub fn cuts(point: Point, operation: impl FnOnce() -> &'static str) -> bool {
 // === impl Point ===
 
 impl Point {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Apply,
         Self::Applied,
         Self::Reply,
@@ -175,6 +178,7 @@ impl Point {
         Self::Received,
         Self::Recalled,
         Self::Found,
+        Self::Undoubted,
         Self::Drop,
         Self::Tell,
         Self::Expire,
@@ -213,6 +217,7 @@ impl fmt::Display for Point {
             Self::Received => "received",
             Self::Recalled => "recalled",
             Self::Found => "found",
+            Self::Undoubted => "undoubted",
             Self::Drop => "drop",
             Self::Tell => "tell",
             Self::Expire => "expire",

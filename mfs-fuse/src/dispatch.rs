@@ -193,7 +193,7 @@ impl fuser::Filesystem for Port {
     ) {
         let (asker, ino, parent, name) = (asker(r), ino(number), ino(parent), fs::name(name));
         self.answer_in(parent, "link", reply, move |fs| async move {
-            fs.link(&Request::of(asker), ino, parent, name?).await
+            fs.unless_missed(asker, ino, fs.link(&Request::of(asker), ino, parent, name?).await)
         });
     }
 
@@ -421,7 +421,7 @@ impl fuser::Filesystem for Port {
         if let Some(known) = known.and_then(|name| self.fs.known_xattr(asker, ino, name)) {
             return Self::answer_known("getxattr", reply, known);
         }
-        let is_missing = |name| self.fs.is_seen_to_lack(asker, ino, name);
+        let is_missing = |name| self.fs.is_seen_to_lack(ino, name);
         if self.turns.take().is_some_and(|_turn| known.is_some_and(is_missing)) {
             return Self::answer_known("getxattr", reply, Err::<Bytes, _>(Errno::NoData));
         }
@@ -453,7 +453,7 @@ impl fuser::Filesystem for Port {
             return Self::answer_known("removexattr", reply, Ok(()));
         }
         self.answer_in(ino, "removexattr", reply, move |fs| async move {
-            fs.removexattr(&Request::of(asker), ino, name?).await
+            fs.unless_missed(asker, ino, fs.removexattr(&Request::of(asker), ino, name?).await)
         });
     }
 

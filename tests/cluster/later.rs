@@ -76,20 +76,15 @@ print('done')";
     assert!(recalls() < before + 6, "{before} before: {}", n1.mount_figures());
 }
 
-/// As cp(1) and install(1) do. The close has sent the bytes by then, or is about to. A few looks ask all the same, and more on a busy
-/// machine: so there are several tries.
+/// As cp(1) and install(1) do. The close has sent the bytes by then, or is about to.
 #[test]
 fn who_looks_at_what_he_has_just_closed_is_told_by_the_answer_to_its_bytes() {
     let cluster = filled();
     let n1 = cluster.node(1);
-    let mut asked = Vec::new();
-    let is_told = (0..8).any(|_| {
-        let before = n1.sent("GetAttr");
-        n1.run("cd $(mktemp -d) && for n in $(seq 40); do seq $n >$n; done && cp * /mfs/n2/data/d");
-        asked.push(n1.sent("GetAttr") - before);
-        asked.last() < Some(&10)
-    });
-    assert!(is_told, "{asked:?} for 40 files");
+    let before = n1.sent("GetAttr");
+    n1.run("cd $(mktemp -d) && for n in $(seq 40); do seq $n >$n; done && cp * /mfs/n2/data/d");
+    let asked = n1.sent("GetAttr") - before;
+    assert!(asked < 10, "{asked} for 40 files");
     cluster.node(2).run("seq 40 | cmp - /mfs/n2/data/d/40");
 }
 

@@ -50,6 +50,7 @@ mod ranks;
 mod read_around;
 mod recalls;
 mod remembered;
+mod replaced;
 mod requests;
 mod rounds;
 mod scattered_stores;

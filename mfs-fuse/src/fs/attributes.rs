@@ -13,6 +13,7 @@ use mfs::types::{
 use super::handle_map::{Fh, OpenFile};
 use super::inode_map::Subject;
 use super::known::CAPABILITY_XATTR;
+use super::missed::Use;
 use super::selection::SELECT_XATTR;
 use super::{MountedFs, Place, Request, acl};
 
@@ -32,6 +33,18 @@ impl MountedFs {
         ino: InodeNo,
         fh: Option<Fh>,
     ) -> Result<Attr, Errno> {
+        self.getattr_after(request, ino, fh, false).await
+    }
+
+    /// The same. `were_sought`: they were not remembered a moment ago, and would have been told if they had been. An answer may have
+    /// brought them since.
+    pub(super) async fn getattr_after(
+        self: &Arc<Self>,
+        request: &Request,
+        ino: InodeNo,
+        fh: Option<Fh>,
+        were_sought: bool,
+    ) -> Result<Attr, Errno> {
         let is_new = self.make_file(request.asker, ino).await?;
         let subject = self.subject(ino)?;
         self.lease_again(request, &subject);
@@ -45,8 +58,9 @@ impl MountedFs {
                     || is_new
                     || has_waited
                     || self.lists_around(request, (node, home)).await;
-                if is_told
+                if (is_told || were_sought)
                     && let Some(attr) = self.cache.node(node).attr_if_held(since_boot(), home)
+                    && (is_told || !self.is_read_past(&Attr { ino, ..attr.clone() }))
                 {
                     self.inodes.saw(ino, &attr);
                     return Ok(Attr { ino, ..attr });
@@ -245,7 +259,9 @@ impl MountedFs {
         match self.subject(ino)? {
             Subject::Top => return Self::getxattr_top(name.as_bytes()).map(Bytes::from),
             Subject::Magic | Subject::Link { .. } => return Err(Errno::NoData),
-            Subject::NodeRoot(_) | Subject::File { .. } => self.find_to_check(request, ino).await?,
+            Subject::NodeRoot(_) | Subject::File { .. } => {
+                self.find_to_check(request, ino, Use::Xattr).await?
+            }
         }
         let origin = request.origin();
         let place = self.place(&origin, ino, Errno::NoData).await?;
@@ -257,6 +273,9 @@ impl MountedFs {
         {
             self.write_kept_for(request.asker, (place.node, place.home), None).await?;
             value = self.ask_xattr(request, &place, &name).await;
+        }
+        if value == Err(Errno::Stale) && self.is_to_be_linked(request.asker, ino) {
+            return Err(Errno::NoData); // the LINK will say that it is gone
         }
         let value = self.or_removed(request, ino, value, |_| Err(Errno::NoData));
         value.map_err(|errno| unlabelled(&name, errno))

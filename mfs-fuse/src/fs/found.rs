@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
-use mfs::types::{Errno, InodeNo, op};
+use mfs::types::{Attr, Errno, FileKind, InodeNo, op};
 use tokio::task::JoinHandle;
 
 use super::cache::{NamedAt, NodeCache, Reached, Told};
 use super::inode_map::Subject;
+use super::missed::Use;
 use super::process::Asker;
 use super::{MountedFs, Request};
 
@@ -28,14 +29,25 @@ const MOST_SEEN: usize = 4;
 
 impl MountedFs {
     /// Whether the kernel may have come to a file by a name that leads elsewhere by now.
-    pub(super) fn is_doubtful(&self, asker: Asker, ino: InodeNo) -> bool {
+    pub(super) fn is_doubtful(&self, ino: InodeNo) -> bool {
         let Some(Subject::File { node, home, .. }) = self.inodes.find(ino) else { return false };
-        let cache = self.cache.node(node);
-        if cache.doubts(since_boot(), home, Duration::ZERO).is_empty() {
-            self.cares_since(asker, ino); // this was its use
-            return false;
+        !self.cache.node(node).doubts(since_boot(), home, Duration::ZERO).is_empty()
+    }
+
+    /// What is `known` of a file, if no name of it is in doubt. Only an answer counts as a use: without one [`Self::find_again`] comes
+    /// next, and a name may be in doubt by then.
+    pub(super) fn unless_doubtful<T>(
+        &self,
+        (asker, ino): (Asker, InodeNo),
+        how: Use,
+        known: impl FnOnce() -> Option<T>,
+    ) -> Option<T> {
+        if self.is_doubtful(ino) {
+            return None;
         }
-        true
+        let known = known()?;
+        self.cares_since(asker, ino, how);
+        Some(known)
     }
 
     /// Whether a file is this node's, and is seen to have all the names that are in doubt. No answer of mfsd would end that.
@@ -59,11 +71,15 @@ impl MountedFs {
     /// # Errors
     /// ESTALE if the name leads elsewhere.
     pub(super) async fn find_again(&self, request: &Request, ino: InodeNo) -> Result<(), Errno> {
+        self.find_for(request, ino, Use::Other).await
+    }
+
+    async fn find_for(&self, request: &Request, ino: InodeNo, how: Use) -> Result<(), Errno> {
         let Some(Subject::File { node, home, .. }) = self.inodes.find(ino) else { return Ok(()) };
         let cache = self.cache.node(node);
-        let since = self.cares_since(request.asker, ino);
+        let since = self.cares_since(request.asker, ino, how);
         let is_directory = || self.last_seen(ino).is_some();
-        if since == Duration::MAX && is_directory() && self.is_doubtful(request.asker, ino) {
+        if since == Duration::MAX && is_directory() && self.is_doubtful(ino) {
             self.has_passed(request.asker, ino);
         }
         let mut doubts = cache.doubts(since_boot(), home, since);
@@ -79,6 +95,9 @@ impl MountedFs {
         }
         if elsewhere.is_empty() {
             return Ok(());
+        }
+        if is_directory() {
+            self.moves.unsettle(since_boot(), ino);
         }
         elsewhere.retain(|at| !cache.is_over(home, at));
         // Who renames a directory has locked the one it is in.
@@ -104,14 +123,33 @@ impl MountedFs {
 
     /// The same for what the kernel checks permissions by. Of a file that is to get another name it would take ESTALE for a refusal
     /// (fs/namei.c, `safe_hardlink_source`): that is made sure of with the LINK.
-    pub(super) async fn find_to_check(&self, request: &Request, ino: InodeNo) -> Result<(), Errno> {
-        let has_doubts = |(node, home)| {
-            !self.cache.node(node).doubts(since_boot(), home, Duration::ZERO).is_empty()
-        };
-        let is_linked = self.home_of(ino).is_some_and(has_doubts)
-            && !self.inodes.is_directory(ino)
-            && request.asker.is_in_link();
-        if is_linked { Ok(()) } else { self.find_again(request, ino).await }
+    pub(super) async fn find_to_check(
+        &self,
+        request: &Request,
+        ino: InodeNo,
+        how: Use,
+    ) -> Result<(), Errno> {
+        let is_linked = self.is_doubtful(ino) && self.is_to_be_linked(request.asker, ino);
+        if is_linked { Ok(()) } else { self.find_for(request, ino, how).await }
+    }
+
+    /// Whether the kernel asks about a file to see whether the thread may give it another name (proc_sys_fs(5), `protected_hardlinks`).
+    pub(super) fn is_to_be_linked(&self, asker: Asker, ino: InodeNo) -> bool {
+        !self.inodes.is_directory(ino) && asker.is_in_link()
+    }
+
+    /// What it is told then of one that is gone, so that it comes to the LINK. It asks so of regular files only. Not of one that is open,
+    /// whose pages it would drop.
+    pub(super) fn attr_to_link(&self, asker: Asker, ino: InodeNo) -> Option<Attr> {
+        let (kind, any) = (FileKind::Regular, self.synthetic_attr(&Subject::Magic));
+        (self.is_to_be_linked(asker, ino) && !self.handles.is_open(ino)).then_some(Attr {
+            ino,
+            kind,
+            mode: 0o600,
+            nlink: 1,
+            uid: asker.uid,
+            ..any
+        })
     }
 
     /// Asks the home whether a name leads to a file.

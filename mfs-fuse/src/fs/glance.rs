@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mfs::clock::{since_boot, unix_seconds};
+use mfs::failpoint::{self, Point};
 use mfs::types::op::{self, Entry, Operation, Outcome};
 use mfs::types::{
     Access, Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeId, OpenFlags, StatFs, XattrName,
@@ -24,6 +25,7 @@ use super::io::{Opened, is_due};
 use super::known::{Believed, CAPABILITY_XATTR};
 use super::listing::SMALL_DIRECTORY;
 use super::local::Local;
+use super::missed::Use;
 use super::process::Asker;
 use super::rights::{is_allowed, plain_caller};
 use super::{MountedFs, Place};
@@ -59,28 +61,30 @@ impl MountedFs {
         if let Some(unmade) = self.attr_unmade(asker, ino) {
             return Some(unmade);
         }
-        if self.is_doubtful(asker, ino) {
+        if self.is_doubtful(ino) {
             if self.has_missed(asker) || !self.sees_names(ino) {
                 return None;
             }
             // Without a lease they are true for this moment alone.
-            if self.is_doubtful(asker, ino) {
+            if self.is_doubtful(ino) {
                 return self.seen_attr(ino);
             }
         }
+        let is_again = || self.has_missed(asker) && !self.inodes.is_directory(ino);
+        failpoint::reach(Point::Undoubted, || if is_again() { "Again" } else { "" });
         let known = self.known_attr(ino).filter(|(attr, _)| !self.is_read_past(attr));
-        known
+        let known = known
             .or_else(|| self.seen_attr(ino))
             .or_else(|| self.attr_meanwhile(asker, ino))
-            .or_else(|| self.known_permissions(asker, ino))
+            .or_else(|| self.known_permissions(asker, ino))?;
+        self.cares_since(asker, ino, Use::Attributes); // as in `unless_doubtful`
+        Some(known)
     }
 
     /// [`Self::readlink`] by what is remembered, or by a look.
     pub fn target_at_once(&self, asker: Asker, ino: InodeNo) -> Option<Bytes> {
-        if self.is_doubtful(asker, ino) {
-            return None;
-        }
-        self.known_target(ino).or_else(|| self.seen_target(ino))
+        let known = || self.known_target(ino).or_else(|| self.seen_target(ino));
+        self.unless_doubtful((asker, ino), Use::Other, known)
     }
 
     /// [`Self::open`] of a file of this node for reading.
@@ -244,8 +248,8 @@ impl MountedFs {
 
     /// Whether the capabilities of a file of this node are asked for, and it is seen to have none. What is being written is not
     /// remembered, and the kernel asks anew with the first write after each stat(2). To be called with a turn.
-    pub fn is_seen_to_lack(&self, asker: Asker, ino: InodeNo, name: &XattrName) -> bool {
-        if name.as_bytes() != CAPABILITY_XATTR || self.is_doubtful(asker, ino) {
+    pub fn is_seen_to_lack(&self, ino: InodeNo, name: &XattrName) -> bool {
+        if name.as_bytes() != CAPABILITY_XATTR || self.is_doubtful(ino) {
             return false;
         }
         let own = self.inodes.find(ino).and_then(|subject| self.own(&subject));

@@ -23,6 +23,7 @@ use mfs::types::{Attr, Caller, DataVersion, Errno, FileKind, InodeNo, NodeId};
 
 use super::cache::Cache;
 use super::handle_map::Fh;
+use super::missed::Use;
 use super::{Asker, MountedFs, Request};
 
 /// After a change was announced: how long until it is looked first, again, and then each time.
@@ -177,9 +178,12 @@ impl MountedFs {
         fh: Option<Fh>,
     ) -> Result<Attr, Errno> {
         if fh.is_none() {
-            self.find_to_check(request, ino).await?;
+            self.find_to_check(request, ino, Use::Attributes).await?;
         }
-        let attr = self.getattr(request, ino, fh).await?;
+        let attr = match self.getattr_after(request, ino, fh, fh.is_none()).await {
+            Err(Errno::Stale) => return self.attr_to_link(request.asker, ino).ok_or(Errno::Stale),
+            attr => attr?,
+        };
         self.has_looked_at(request.asker, &attr);
         if self.handles.is_open(ino)
             && (!request.asker.only_looks() || self.has_grown(request.asker, &attr))

@@ -19,6 +19,7 @@ use super::cache::{NamedAt, NodeCache, Permission, Reached};
 use super::handle_map::{Fh, OpenedHere};
 use super::inode_map::Subject;
 use super::listing::Page;
+use super::missed::Use;
 use super::process::Asker;
 use super::rights::is_allowed;
 use super::selection::STATS_XATTR;
@@ -133,7 +134,8 @@ impl MountedFs {
     ) -> (Attr, Believed) {
         let is_followed = attr.kind == FileKind::Directory
             && self.inodes.is_at(attr.ino, parent, name)
-            && !self.is_looking();
+            && !self.is_looking()
+            && !self.moves.is_unsettled(since_boot(), attr.ino);
         let is_found = is_followed || matches!(attr.kind, FileKind::Regular | FileKind::Symlink);
         let at = is_found.then(|| self.named_at(parent, name)).flatten();
         let followed_in = at.as_ref().filter(|_| is_followed).map(|at| at.home);
@@ -267,9 +269,15 @@ impl MountedFs {
         ino: InodeNo,
         name: &XattrName,
     ) -> Option<Result<Bytes, Errno>> {
-        if self.is_doubtful(asker, ino) {
-            return None;
-        }
+        self.unless_doubtful((asker, ino), Use::Xattr, || self.remembered_xattr(asker, ino, name))
+    }
+
+    fn remembered_xattr(
+        &self,
+        asker: Asker,
+        ino: InodeNo,
+        name: &XattrName,
+    ) -> Option<Result<Bytes, Errno>> {
         let (node, home) = match self.inodes.find(ino)? {
             Subject::Top if &name.as_bytes()[..] == STATS_XATTR => return None,
             Subject::Top | Subject::Magic | Subject::Link { .. } => {
@@ -299,14 +307,12 @@ impl MountedFs {
 
     /// [`Self::listxattr`] of what is remembered.
     pub fn known_xattr_names(&self, asker: Asker, ino: InodeNo) -> Option<Bytes> {
-        if self.is_doubtful(asker, ino) {
-            return None;
-        }
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
         // Another node lets nobody but root have capabilities.
         let is_privileged = asker.uid == 0 || self.nodes.local(node).is_some();
         let look = |cache: &NodeCache, now| cache.xattr_names(now, home, is_privileged);
-        counted(Ask::ListXattr, &self.cache.node(node), look)
+        let known = || counted(Ask::ListXattr, &self.cache.node(node), look);
+        self.unless_doubtful((asker, ino), Use::Other, known)
     }
 
     /// [`Self::opendir`] of a directory all of whose names are remembered, or that the asker may list for what its

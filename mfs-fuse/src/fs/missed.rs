@@ -7,7 +7,8 @@
 //! any message travels.
 //!
 //! What a thread has found by then it has, even if the name leads elsewhere since (`fs::found`): it would be sent to
-//! look for ever.
+//! look for ever. That holds for the rest of its system call, which may ask about the file several times: open(2) by who does not own
+//! it asks for its attributes and then for its access control list.
 //!
 //! Lock order: `Misses::by_thread` is a leaf.
 
@@ -27,7 +28,7 @@ use super::process::Asker;
 const SOON: Duration = Duration::from_secs(5);
 
 /// Most files that are remembered of one thread: the directories of two paths.
-const MOST_FILES: usize = 16;
+const MOST_FILES: usize = 64;
 
 /// The threads that have missed a file, by their number in the kernel.
 #[derive(Debug, Default)]
@@ -43,11 +44,44 @@ struct Miss {
     /// What it was answered ESTALE for, or would have been, and when; the latest first. One call may pass several such.
     files: Vec<(InodeNo, Duration)>,
     /// What it has looked up since, and is about to use.
-    has: Option<InodeNo>,
+    has: Option<Had>,
     /// The file that it has looked up since within link(2), which goes along the second path before it uses that.
     links: Option<InodeNo>,
     /// The system call, with its arguments, in which it was last sent back for a name in doubt.
     call: Option<String>,
+}
+
+/// What the kernel asks about a file that it has come to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Use {
+    Attributes,
+    Xattr,
+    Other,
+}
+
+/// A file that a thread has looked up after a miss.
+#[derive(Debug)]
+struct Had {
+    file: InodeNo,
+    /// What it has asked about it first, and in which system call, with its arguments.
+    first: Option<(Use, Option<String>)>,
+}
+
+// === impl Had ===
+
+impl Had {
+    /// Whether this use is by the call that has looked it up. The next call may have the same addresses for arguments, but then
+    /// it begins as that one did.
+    fn is_used(&mut self, file: InodeNo, how: Use, call: Option<String>) -> bool {
+        match &self.first {
+            _ if file != self.file => false,
+            Some((first, began_in)) => *first != how && call.is_some() && *began_in == call,
+            None => {
+                self.first = Some((how, call));
+                true
+            }
+        }
+    }
 }
 
 // === impl Miss ===
@@ -78,7 +112,7 @@ impl Misses {
         if self.any.load(Ordering::Relaxed)
             && let Some(miss) = self.by_thread.lock().get_mut(&thread)
         {
-            miss.has = Some(file);
+            miss.has = Some(Had { file, first: None });
         }
     }
 
@@ -97,15 +131,19 @@ impl Misses {
     }
 
     /// Since when the names of a file are true for a thread that comes to it; to be asked once for each use.
-    fn since(&self, thread: u32, file: InodeNo) -> Option<Duration> {
-        if !self.any.load(Ordering::Relaxed) {
-            return None;
-        }
+    fn since(
+        &self,
+        thread: u32,
+        file: InodeNo,
+        how: Use,
+        call: Option<String>,
+    ) -> Option<Duration> {
         let mut by_thread = self.by_thread.lock();
         let miss = by_thread.get_mut(&thread)?;
-        if miss.has.take() == Some(file) {
+        if miss.has.as_mut().is_some_and(|had| had.is_used(file, how, call)) {
             return Some(Duration::MAX);
         }
+        miss.has = None;
         miss.files.iter().find(|(missed, _)| *missed == file).map(|(_, at)| *at)
     }
 
@@ -200,7 +238,8 @@ impl MountedFs {
         self.misses.has_to_link(asker.tid, ino)
     }
 
-    /// The thread has just looked up a directory that had another name. Its call may come to it again, to make a name there.
+    /// The thread has just looked up a directory. Its call may come to it again, to make a name there or after a symbolic link, and it may
+    /// have moved by then. The kernel has one name for a directory, and believes this one for no time: none of before leads to it.
     pub(super) fn has_passed(&self, asker: Asker, ino: InodeNo) {
         if let Some(miss) = self.misses.by_thread.lock().get_mut(&asker.tid) {
             miss.add(ino, miss.at);
@@ -209,8 +248,11 @@ impl MountedFs {
 
     /// Up to when the thread cares for no name of the file, to which it comes again. It has just looked it up; or it was
     /// answered ESTALE, and comes to it in another way than by a name of before. To be asked once for each use.
-    pub(super) fn cares_since(&self, asker: Asker, ino: InodeNo) -> Duration {
-        self.misses.since(asker.tid, ino).unwrap_or_default()
+    pub(super) fn cares_since(&self, asker: Asker, ino: InodeNo, how: Use) -> Duration {
+        if !self.has_missed(asker) {
+            return Duration::ZERO;
+        }
+        self.misses.since(asker.tid, ino, how, asker.waits_in()).unwrap_or_default()
     }
 
     /// The thread is told these attributes. If they are all that it wants, and not those of a directory on its way, it has what it had missed.
@@ -238,6 +280,25 @@ impl MountedFs {
 mod tests {
     use super::*;
 
+    fn looks(misses: &Misses, file: InodeNo) -> Option<Duration> {
+        misses.since(7, file, Use::Attributes, Some("stat".to_owned()))
+    }
+
+    #[test]
+    fn who_has_a_file_has_it_for_all_that_his_call_asks() {
+        let (misses, [gone, file]) =
+            (Misses::default(), [1, 2].map(|number| InodeNo::new(number).unwrap()));
+        let has = |how, call: &str| misses.since(7, file, how, Some(call.to_owned())).is_some();
+        misses.note(7, gone);
+        misses.finds(7, file);
+        assert!(
+            [Use::Attributes, Use::Xattr, Use::Xattr, Use::Other].iter().all(|it| has(*it, "a"))
+        );
+        assert!(!has(Use::Attributes, "a") && !has(Use::Xattr, "a"), "the same call once more");
+        misses.finds(7, file);
+        assert!(has(Use::Attributes, "a") && !has(Use::Other, "b"), "another call");
+    }
+
     #[test]
     fn a_thread_that_missed_is_known_until_it_has_opened() {
         let (misses, file) = (Misses::default(), InodeNo::new(1).unwrap());
@@ -256,7 +317,7 @@ mod tests {
         misses.note(7, gone);
         misses.finds_to_link(7, file);
         misses.finds(7, directory);
-        assert_eq!(misses.since(7, directory), Some(Duration::MAX));
+        assert_eq!(looks(&misses, directory), Some(Duration::MAX));
         assert!(!misses.has_to_link(8, file) && misses.has_to_link(7, file));
         assert!(!misses.has_to_link(7, file), "the next link is another");
     }
@@ -265,15 +326,15 @@ mod tests {
     fn who_has_missed_something_has_what_it_comes_to_next() {
         let (misses, ino) = (Misses::default(), |number| InodeNo::new(number).unwrap());
         misses.finds(7, ino(1));
-        assert_eq!(misses.since(7, ino(1)), None, "it has missed nothing");
+        assert_eq!(looks(&misses, ino(1)), None, "it has missed nothing");
         misses.note(7, ino(3));
         misses.finds(7, ino(1));
         misses.finds(7, ino(2));
-        assert_eq!(misses.since(7, ino(2)), Some(Duration::MAX));
-        assert_eq!(misses.since(7, ino(2)), None, "the next use is another");
+        assert_eq!(looks(&misses, ino(2)), Some(Duration::MAX));
+        assert_eq!(looks(&misses, ino(2)), None, "the next use is another");
         misses.finds(7, ino(1));
-        assert_eq!(misses.since(7, ino(2)), None);
-        assert_eq!(misses.since(7, ino(1)), None, "it has used something else");
-        assert!(misses.since(7, ino(3)).is_some_and(|at| at <= since_boot()), "it stands there");
+        assert_eq!(looks(&misses, ino(2)), None);
+        assert_eq!(looks(&misses, ino(1)), None, "it has used something else");
+        assert!(looks(&misses, ino(3)).is_some_and(|at| at <= since_boot()), "it stands there");
     }
 }

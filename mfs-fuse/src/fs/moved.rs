@@ -11,9 +11,12 @@
 //! * A LOOKUP within rename(2) has the lock that the kernel would need, and would never succeed. It gets the
 //!   directory under a second number, which nobody sees and the kernel soon forgets.
 //!
-//! Lock order: `Moves::found` and `Moves::renamed` are leaves.
+//! What has just moved may move again, while a thread tries again that has no third try (`missed`). So the kernel is not to believe
+//! its new name at once.
+//!
+//! Lock order: `Moves::found`, `Moves::renamed` and `Moves::latest` are leaves.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -39,6 +42,12 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// How long who renames is held up at most.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a directory that was found at a new place is looked up each time.
+const UNSETTLED: Duration = Duration::from_secs(1);
+
+/// Most directories of which that is known.
+const MOST_UNSETTLED: usize = 32;
+
 /// The kernel's names.
 pub trait NameCache: Send + Sync + std::fmt::Debug {
     /// Has the kernel look up a name in a directory until that does not fail with ESTALE, but not for ever.
@@ -57,6 +66,8 @@ pub(super) struct Moves {
     looking: watch::Sender<usize>,
     /// The threads that have renamed something since, and the directories that this was in.
     renamed: Mutex<HashMap<u32, [InodeNo; 2]>>,
+    /// The directories that were found at a new place last, and when; the latest first.
+    latest: Mutex<VecDeque<(InodeNo, Duration)>>,
 }
 
 /// One more directory that is looked up.
@@ -80,6 +91,20 @@ impl Moves {
         found.retain(|_, other| at < other.at + SOON);
         found.insert(thread, Found { ino, parent, name, at });
         self.any.store(true, Ordering::Relaxed);
+    }
+
+    /// A directory is not where it was.
+    pub(super) fn unsettle(&self, now: Duration, ino: InodeNo) {
+        let mut latest = self.latest.lock();
+        latest.retain(|(other, _)| *other != ino);
+        latest.push_front((ino, now));
+        latest.truncate(MOST_UNSETTLED);
+    }
+
+    /// Whether a directory has moved a moment ago.
+    pub(super) fn is_unsettled(&self, now: Duration, ino: InodeNo) -> bool {
+        let latest = self.latest.lock();
+        latest.iter().take_while(|(_, at)| now < *at + UNSETTLED).any(|(other, _)| *other == ino)
     }
 
     /// What the thread has found and may have been refused: it looks up something that is not below it.
@@ -222,14 +247,17 @@ impl MountedFs {
         let before = self.inodes.place_of(&subject());
         let is_moved = before.as_ref().is_some_and(|(directory, _)| *directory != parent);
         // Within one directory the kernel could move it, and might take it for both names then (`last_found`).
-        if (is_moved || before.is_some_and(|(_, called)| called != *name)) && asker.is_in_rename() {
+        let is_elsewhere = is_moved || before.is_some_and(|(_, called)| called != *name);
+        if is_elsewhere && asker.is_in_rename() {
             return beside();
         }
         let attr = self.admit(node, entry);
+        if is_elsewhere {
+            self.moves.unsettle(since_boot(), attr.ino);
+        }
         self.has_found(asker, attr.ino);
         // rename(2) looks up both names before it asks for either, and would be sent back once more for each.
-        let doubts = || self.cache.node(node).doubts(since_boot(), home, Duration::ZERO);
-        if self.has_missed(asker) && !doubts().is_empty() {
+        if self.has_missed(asker) {
             self.has_passed(asker, attr.ino);
         }
         self.inodes.place(attr.ino, parent, name);
@@ -243,6 +271,18 @@ impl MountedFs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_settles_a_while_after_its_last_move() {
+        let (moves, ino) = (Moves::default(), |number| InodeNo::new(number).unwrap());
+        moves.unsettle(Duration::ZERO, ino(1));
+        moves.unsettle(Duration::ZERO, ino(2));
+        moves.unsettle(UNSETTLED / 2, ino(1));
+        assert!(
+            moves.is_unsettled(UNSETTLED / 2, ino(2)) && !moves.is_unsettled(UNSETTLED / 2, ino(3))
+        );
+        assert!(moves.is_unsettled(UNSETTLED, ino(1)) && !moves.is_unsettled(UNSETTLED, ino(2)));
+    }
 
     #[test]
     fn who_comes_back_for_another_name_may_have_been_refused() {

@@ -80,7 +80,11 @@ impl Port {
         }
         let value = Bytes::copy_from_slice(value);
         self.answer_in(ino, "setxattr", reply, move |fs| async move {
-            fs.setxattr(&Request::of(asker), ino, name?, value, mode?).await
+            fs.unless_missed(
+                asker,
+                ino,
+                fs.setxattr(&Request::of(asker), ino, name?, value, mode?).await,
+            )
         });
     }
 

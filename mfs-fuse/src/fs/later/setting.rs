@@ -16,6 +16,7 @@ use crate::fs::MountedFs;
 use crate::fs::backing::{Backing, Origin};
 use crate::fs::cache::Reached;
 use crate::fs::inode_map::Subject;
+use crate::fs::missed::Use;
 use crate::fs::pages::Key;
 use crate::fs::process::Asker;
 use crate::fs::write_behind::{foreseen, may_wait, shuts_out};
@@ -70,13 +71,14 @@ impl MountedFs {
         let (key, cache) = ((node, home), self.cache.node(node));
         let is_leased =
             || cache.makes_later(since_boot(), asker.uid, Reached { home, file: &file });
-        if !cache.has(features::TREES) || !is_leased() || self.is_doubtful(asker, ino) {
+        if !cache.has(features::TREES) || !is_leased() || self.is_doubtful(ino) {
             return None;
         }
         let before = cache.attr_if_held(since_boot(), home).or_else(|| self.attr_before(key))?;
         let set = what_waits(set, &before)?;
         let attr = Attr { ino, ..foreseen(&before, &set, 0) };
         if self.cache.later.add_to_setting(key, asker, &set) {
+            self.cares_since(asker, ino, Use::Other);
             return Some((attr, None));
         }
         let backing = self.nodes.backing_of(node, &file).ok()?;
@@ -89,6 +91,7 @@ impl MountedFs {
         let under_way = self.cache.later.begin((key, Some(before.clone())), setting, None)?;
         // Once more: a home that has asked for it meanwhile was not told to wait for this.
         is_leased().then_some(())?;
+        self.cares_since(asker, ino, Use::Other); // as in `unless_doubtful`
         let (fs, meanwhile, caller) = (Arc::clone(self), self.change(node, home), asker.caller());
         let work = async move {
             under_way.due(async {}).await;
