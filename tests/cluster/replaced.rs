@@ -24,6 +24,10 @@ pause = lambda: time.sleep(random.random() * 0.004)
 def replace(): open(own(), "a").close(); pause(); os.rename(own(), name())
 def move(): pause(); os.rename(name(), name())
 def swap(): pause(); call(libc.renameat2(-100, b"p", -100, b"q", 2))
+def remake():
+    try: os.rmdir("p/d")
+    except OSError: pass
+    os.mkdir("p/d"); pause()
 
 def read(): open(name()).close()
 def write(): open(name(), "r+").close()
@@ -33,6 +37,7 @@ def ask(): os.getxattr(name(), "user.a")
 def link(): os.link(name(), own()); os.unlink(own())
 def follow(): open(name("s")).close()
 def make(): os.mkdir(new := name([str(os.getpid())])); os.rmdir(new)
+def enter(): open(own(), "a").close(); os.rename(own(), new := "p/d/%d" % os.getpid()); os.unlink(new); pause(); pause()
 
 turns = int(sys.argv[1])
 for kinds in sys.argv[2:]:
@@ -94,6 +99,11 @@ fn nor_is_he_refused_a_link_to_it() {
 #[test]
 fn nor_is_he_told_estale_in_directories_that_keep_changing_places() {
     assert_eq!(told(&["swap", "swap"], 250, &["follow", "follow", "follow", "make"]), "");
+}
+
+#[test]
+fn nor_in_one_that_is_removed_and_made_again() {
+    assert_eq!(told(&["remake", "remake"], 200, &["enter", "enter", "follow"]), "");
 }
 
 /// It has no name in doubt when the mount takes the question, and has one a moment later.

@@ -97,7 +97,9 @@ impl MountedFs {
             return Ok(());
         }
         if is_directory() {
-            self.moves.unsettle(since_boot(), ino);
+            elsewhere
+                .iter()
+                .for_each(|at| self.moves.unsettle(since_boot(), (at.parent, &at.name)));
         }
         elsewhere.retain(|at| !cache.is_over(home, at));
         // Who renames a directory has locked the one it is in.

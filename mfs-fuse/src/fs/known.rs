@@ -135,7 +135,7 @@ impl MountedFs {
         let is_followed = attr.kind == FileKind::Directory
             && self.inodes.is_at(attr.ino, parent, name)
             && !self.is_looking()
-            && !self.moves.is_unsettled(since_boot(), attr.ino);
+            && !self.moves.is_unsettled(since_boot(), (parent, name));
         let is_found = is_followed || matches!(attr.kind, FileKind::Regular | FileKind::Symlink);
         let at = is_found.then(|| self.named_at(parent, name)).flatten();
         let followed_in = at.as_ref().filter(|_| is_followed).map(|at| at.home);

@@ -11,7 +11,7 @@
 //! * A LOOKUP within rename(2) has the lock that the kernel would need, and would never succeed. It gets the
 //!   directory under a second number, which nobody sees and the kernel soon forgets.
 //!
-//! What has just moved may move again, while a thread tries again that has no third try (`missed`). So the kernel is not to believe
+//! What was just moved or replaced may be again, while a thread tries again that has no third try (`missed`). So the kernel is not to believe
 //! its new name at once.
 //!
 //! Lock order: `Moves::found`, `Moves::renamed` and `Moves::latest` are leaves.
@@ -42,10 +42,10 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// How long who renames is held up at most.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a directory that was found at a new place is looked up each time.
+/// How long a name that has led to another directory is looked up each time.
 const UNSETTLED: Duration = Duration::from_secs(1);
 
-/// Most directories of which that is known.
+/// Most names of which that is known.
 const MOST_UNSETTLED: usize = 32;
 
 /// The kernel's names.
@@ -66,8 +66,8 @@ pub(super) struct Moves {
     looking: watch::Sender<usize>,
     /// The threads that have renamed something since, and the directories that this was in.
     renamed: Mutex<HashMap<u32, [InodeNo; 2]>>,
-    /// The directories that were found at a new place last, and when; the latest first.
-    latest: Mutex<VecDeque<(InodeNo, Duration)>>,
+    /// The names that were found to lead to another directory last, and when; the latest first.
+    latest: Mutex<VecDeque<(InodeNo, FileName, Duration)>>,
 }
 
 /// One more directory that is looked up.
@@ -93,18 +93,19 @@ impl Moves {
         self.any.store(true, Ordering::Relaxed);
     }
 
-    /// A directory is not where it was.
-    pub(super) fn unsettle(&self, now: Duration, ino: InodeNo) {
+    /// A name does not lead to the directory that it did.
+    pub(super) fn unsettle(&self, now: Duration, (parent, name): (InodeNo, &FileName)) {
         let mut latest = self.latest.lock();
-        latest.retain(|(other, _)| *other != ino);
-        latest.push_front((ino, now));
+        latest.retain(|(directory, called, _)| (*directory, called) != (parent, name));
+        latest.push_front((parent, name.clone(), now));
         latest.truncate(MOST_UNSETTLED);
     }
 
-    /// Whether a directory has moved a moment ago.
-    pub(super) fn is_unsettled(&self, now: Duration, ino: InodeNo) -> bool {
+    /// Whether that was a moment ago.
+    pub(super) fn is_unsettled(&self, now: Duration, at: (InodeNo, &FileName)) -> bool {
         let latest = self.latest.lock();
-        latest.iter().take_while(|(_, at)| now < *at + UNSETTLED).any(|(other, _)| *other == ino)
+        let mut recent = latest.iter().take_while(|(.., since)| now < *since + UNSETTLED);
+        recent.any(|(directory, called, _)| (*directory, called) == at)
     }
 
     /// What the thread has found and may have been refused: it looks up something that is not below it.
@@ -253,7 +254,7 @@ impl MountedFs {
         }
         let attr = self.admit(node, entry);
         if is_elsewhere {
-            self.moves.unsettle(since_boot(), attr.ino);
+            self.moves.unsettle(since_boot(), (parent, name));
         }
         self.has_found(asker, attr.ino);
         // rename(2) looks up both names before it asks for either, and would be sent back once more for each.
@@ -273,15 +274,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_settles_a_while_after_its_last_move() {
-        let (moves, ino) = (Moves::default(), |number| InodeNo::new(number).unwrap());
-        moves.unsettle(Duration::ZERO, ino(1));
-        moves.unsettle(Duration::ZERO, ino(2));
-        moves.unsettle(UNSETTLED / 2, ino(1));
-        assert!(
-            moves.is_unsettled(UNSETTLED / 2, ino(2)) && !moves.is_unsettled(UNSETTLED / 2, ino(3))
-        );
-        assert!(moves.is_unsettled(UNSETTLED, ino(1)) && !moves.is_unsettled(UNSETTLED, ino(2)));
+    fn a_name_settles_a_while_after_its_last_change() {
+        let (moves, parent) = (Moves::default(), InodeNo::new(5).unwrap());
+        let [a, b, c] = [b"a", b"b", b"c"].map(|name| FileName::parse(&name[..]).unwrap());
+        moves.unsettle(Duration::ZERO, (parent, &a));
+        moves.unsettle(Duration::ZERO, (parent, &b));
+        moves.unsettle(UNSETTLED / 2, (parent, &a));
+        let are = |now| [&a, &b, &c].map(|name| moves.is_unsettled(now, (parent, name)));
+        assert_eq!(are(UNSETTLED / 2), [true, true, false]);
+        assert_eq!(are(UNSETTLED), [true, false, false]);
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //!
 //! Not what is open at its home: that is answered there.
 
+use mfs::clock::since_boot;
 use mfs::types::{Access, Attr, Errno, InodeNo, SetAttr, SetTime, Timestamp};
 
 use super::handle_map::{Fh, Handle, OpenFile, OpenedHere, Opener};
@@ -29,6 +30,15 @@ impl MountedFs {
                 if self.has_missed(request.asker) || request.asker.goes_by_descriptor() =>
             {
                 self.inodes.removed(ino).map_or(Err(Errno::Stale), instead)
+            }
+            Err(Errno::Stale) => {
+                // He is sent back, and may find another one there.
+                let place =
+                    self.inodes.find(ino).and_then(|subject| self.inodes.place_of(&subject));
+                if let Some((parent, name)) = place {
+                    self.moves.unsettle(since_boot(), (parent, &name));
+                }
+                Err(Errno::Stale)
             }
             answer => answer,
         }
