@@ -121,7 +121,10 @@ fn read_entries(fd: &OwnedFd, cookie: u64, limit: usize) -> Result<(Vec<RawEntry
     if i64::try_from(cookie).is_err() {
         return Err(Errno::Inval);
     }
-    rustix::fs::seek(fd, SeekFrom::Start(cookie))?;
+    // Of a small directory that was removed ext4 takes no cookie any more (fs/ext4/dir.c, `is_dx_dir`). getdents64(2) would say ENOENT.
+    let is_removed = || rustix::fs::fstat(fd).is_ok_and(|stat| stat.st_nlink == 0);
+    rustix::fs::seek(fd, SeekFrom::Start(cookie))
+        .map_err(|error| if is_removed() { Errno::NoEnt } else { error.into() })?;
     let mut buffer = [MaybeUninit::uninit(); BUFFER];
     // Not much more than is wanted, with `.` and `..`: what is read beyond it is read again.
     let wanted = (limit + 3).saturating_mul(LONGEST_ENTRY).min(BUFFER);

@@ -145,3 +145,16 @@ fn a_directory_that_is_not_open_is_listed_for_who_may_open_it() {
     assert_eq!(list(&Caller::root(), "dir/file"), Err(Errno::NotDir));
     assert_eq!(list(&Caller::root(), "fifo"), Err(Errno::NotDir));
 }
+
+#[test]
+fn a_directory_that_was_removed_between_two_stretches_is_gone() {
+    needs_root();
+    let lab = Lab::new();
+    std::fs::create_dir_all(lab.path("d/a")).unwrap();
+    std::fs::create_dir(lab.path("d/b")).unwrap();
+    let directory = lab.walk("d").unwrap().file;
+    lab.open(&Caller::root(), &directory, 1, Access::Read, OpenFlags::empty()).unwrap();
+    let cookie = lab.list(1, 0, 1).unwrap().entries[0].cookie;
+    std::fs::remove_dir_all(lab.path("d")).unwrap();
+    assert_eq!(lab.list(1, cookie, 1).err(), Some(Errno::NoEnt));
+}
