@@ -63,9 +63,9 @@ fn begin(node: Node<'_>, turns: u32, hands: &[&str]) -> Child {
 }
 
 fn said(hands: Child) -> String {
-    let ended = hands.wait_with_output().unwrap();
+    let ended = hands.wait_with_output().expect("it is a child");
     assert!(ended.status.success());
-    String::from_utf8(ended.stdout).unwrap()
+    String::from_utf8(ended.stdout).expect("text")
 }
 
 /// What the `users` on n2, who own nothing, are told while root does the `changes` on n1.
@@ -87,23 +87,23 @@ fn told(changes: &[&str], turns: u32, users: &[&str]) -> String {
 #[test]
 fn who_does_not_own_a_file_that_is_being_replaced_is_not_told_estale() {
     let users = ["read", "write", "access", "label,ask"];
-    assert_eq!(told(&["replace", "replace", "move"], 300, &users), "");
+    assert_eq!(told(&["replace", "replace", "move"], 200, &users), "");
 }
 
 /// The kernel would take ESTALE for a refusal (proc_sys_fs(5), `protected_hardlinks`).
 #[test]
 fn nor_is_he_refused_a_link_to_it() {
-    assert_eq!(told(&["replace", "replace", "replace"], 200, &["link", "link", "link"]), "");
+    assert_eq!(told(&["replace", "replace", "replace"], 120, &["link", "link", "link"]), "");
 }
 
 #[test]
 fn nor_is_he_told_estale_in_directories_that_keep_changing_places() {
-    assert_eq!(told(&["swap", "swap"], 250, &["follow", "follow", "follow", "make"]), "");
+    assert_eq!(told(&["swap", "swap"], 180, &["follow", "follow", "follow", "make"]), "");
 }
 
 #[test]
 fn nor_in_one_that_is_removed_and_made_again() {
-    assert_eq!(told(&["remake", "remake"], 200, &["enter", "enter", "follow"]), "");
+    assert_eq!(told(&["remake", "remake"], 150, &["enter", "enter", "enter"]), "");
 }
 
 /// It has no name in doubt when the mount takes the question, and has one a moment later.

@@ -96,10 +96,8 @@ impl MountedFs {
         if elsewhere.is_empty() {
             return Ok(());
         }
-        if is_directory() {
-            elsewhere
-                .iter()
-                .for_each(|at| self.moves.unsettle(since_boot(), (at.parent, &at.name)));
+        for at in elsewhere.iter().filter(|_| is_directory()) {
+            self.moves.unsettle(since_boot(), (at.parent, &at.name));
         }
         elsewhere.retain(|at| !cache.is_over(home, at));
         // Who renames a directory has locked the one it is in.

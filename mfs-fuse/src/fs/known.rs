@@ -1,5 +1,5 @@
 //! What is answered from memory, on the thread that read the request: nothing here sends a message, and only
-//! `known_permissions` looks at the asker in `/proc`. `None` means that the request takes the usual way.
+//! `known_permissions` looks at the asker in `/proc`, unless he has missed a file. `None` means that the request takes the usual way.
 //!
 //! Whether the asker may look, the kernel has decided before it asks, by the attributes and access control
 //! lists that were answered to it in the same system call.

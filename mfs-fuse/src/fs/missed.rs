@@ -252,7 +252,9 @@ impl MountedFs {
         if !self.has_missed(asker) {
             return Duration::ZERO;
         }
-        self.misses.since(asker.tid, ino, how, asker.waits_in()).unwrap_or_default()
+        // For the further uses of a directory there is `has_passed`.
+        let call = if self.inodes.is_directory(ino) { None } else { asker.waits_in() };
+        self.misses.since(asker.tid, ino, how, call).unwrap_or_default()
     }
 
     /// The thread is told these attributes. If they are all that it wants, and not those of a directory on its way, it has what it had missed.

@@ -80,11 +80,8 @@ impl Port {
         }
         let value = Bytes::copy_from_slice(value);
         self.answer_in(ino, "setxattr", reply, move |fs| async move {
-            fs.unless_missed(
-                asker,
-                ino,
-                fs.setxattr(&Request::of(asker), ino, name?, value, mode?).await,
-            )
+            let set = fs.setxattr(&Request::of(asker), ino, name?, value, mode?).await;
+            fs.unless_missed(asker, ino, set)
         });
     }
 
