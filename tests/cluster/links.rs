@@ -59,21 +59,21 @@ print('begun', flush=True); sys.stdin.readline()";
     assert!(writes.as_u64().expect("a number") < 100, "{writes} for 3,584 pages");
 }
 
-/// They take 25 s, which nobody else would be let wait.
+/// They take 25 s, which nobody else would be let wait. The home counts whole messages, so each takes well under its patience.
 #[test]
 fn stores_that_nobody_waits_for_take_their_time_after_a_cut() {
     let cluster = Setup::nodes(2).up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));
-    n2.run("truncate -s 3M /data/f");
+    n2.run("truncate -s 12M /data/f");
     let program = "import fcntl, mmap, os
 f = os.open('/mfs/n2/data/f', os.O_RDWR); fcntl.flock(f, fcntl.LOCK_EX)
 pages = mmap.mmap(f, 0); pages[:] = pages[:].replace(bytes(1), b'x')
 print('begun', flush=True); input(); os.fsync(f)";
     n1.run_paused(program, &[], || {
-        slow_down(n1, "1");
+        slow_down(n1, "4");
         crate::overtaking::cut(n2);
     });
-    assert_eq!(n2.run("ls /data; tr -cd x </data/f | wc -c"), format!("f\n{}", 3 << 20));
+    assert_eq!(n2.run("ls /data; tr -cd x </data/f | wc -c"), format!("f\n{}", 12 << 20));
     assert_recalls_answered(&cluster);
 }
 
