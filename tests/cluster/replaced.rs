@@ -9,7 +9,7 @@ use mfs_tests::{Node, Setup, eventually};
 const LONG: Duration = Duration::from_secs(60);
 
 /// Each argument but the first is a process that does the things it names, in directories of n3: so many times, or with 0 until it is
-/// told to stop. They say what else than ENOENT and its like they were told.
+/// told to stop. They say what else than ENOENT and its like they were told, and what has never succeeded.
 const HANDS: &str = r#"
 import ctypes, errno, itertools, os, random, sys, time
 os.chdir("/mfs/n3/data")
@@ -36,22 +36,24 @@ def label(): os.setxattr(name(), "user.a", b"1")
 def ask(): os.getxattr(name(), "user.a")
 def link(): os.link(name(), own()); os.unlink(own())
 def follow(): open(name("s")).close()
-def make(): os.mkdir(new := name([str(os.getpid())])); os.rmdir(new)
+def make(): os.mkdir(new := name([str(turn)])); os.rmdir(new)
 def enter(): open(own(), "a").close(); os.rename(own(), new := "p/d/%d" % os.getpid()); os.unlink(new); pause(); pause()
 
 turns = int(sys.argv[1])
 for kinds in sys.argv[2:]:
     if os.fork() == 0:
         random.seed()
+        undone = set(kinds.split(","))
         if turns: os.setgid(1000); os.setuid(1000)
         for turn in range(turns) if turns else itertools.count():
             if os.path.exists("/tmp/done"): break
             kind = random.choice(kinds.split(","))
-            try: globals()[kind]()
+            try: globals()[kind](); undone.discard(kind)
             except OSError as error:
                 # A directory that begins to move is a limit (docs/SEMANTICS.md).
-                begins = kind in ("follow", "make") and turn < 20
+                begins = error.errno == errno.ESTALE and kind in ("follow", "make") and turn < 20
                 if error.errno not in (errno.ENOENT, errno.EEXIST, errno.ENODATA) and not begins: print(kind, error, flush=True)
+        if undone: print("never done:", undone, flush=True)
         os._exit(0)
 sys.exit(any([os.wait()[1] for _ in sys.argv[2:]]))
 "#;
