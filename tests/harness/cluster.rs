@@ -38,6 +38,9 @@ pub struct Cluster {
     before: Machine,
 }
 
+/// Gibibytes.
+const DISK: &str = "32";
+
 /// Makes the names of one process's clusters differ.
 static COUNT: AtomicU32 = AtomicU32::new(1);
 
@@ -136,6 +139,8 @@ impl Cluster {
         // A test that is killed takes its laboratory with it.
         let own = std::process::id().to_string();
         let mut words = vec!["up", "--name", &name, "--nodes", &nodes, "--with-pid", &own];
+        // Else each daemon would hear of the files of all tests beside it.
+        words.extend(["--disk", DISK]);
         if let Some(options) = &setup.mount_options {
             words.extend(["--mount-options", options]);
         }

@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
-use mfs_tests::Setup;
+use mfs_tests::{Setup, eventually};
 
 #[test]
 fn every_node_has_names_processes_and_files_of_its_own() {
@@ -24,6 +25,29 @@ fn every_node_has_names_processes_and_files_of_its_own() {
         assert!(fs::symlink_metadata(path.to_string()).is_err(), "{path} appears on the machine");
         assert_eq!(fs::read_to_string(lab.node(1).path(&path.to_string())).unwrap(), "written\n");
     }
+}
+
+/// A home hears of all changes in the file systems that it exports.
+#[test]
+fn data_lies_on_a_disk_that_comes_and_goes_with_its_lab() {
+    let labs = [(); 2].map(|()| Setup::nodes(1).bare().up());
+    let devices = labs.each_ref().map(|lab| lab.node(1).run("stat -c %d /data"));
+    assert_ne!(devices[0], devices[1]);
+    let node = labs[0].node(1);
+    node.run("echo kept >/data/f");
+    node.kill();
+    node.start();
+    assert_eq!(node.run("cat /data/f"), "kept");
+    let image = format!("/{}/disk.img", labs[0].name());
+    let is_attached = || {
+        let devices = fs::read_dir("/sys/block").unwrap().flatten();
+        let mut files =
+            devices.flat_map(|it| fs::read_to_string(it.path().join("loop/backing_file")));
+        files.any(|file| file.contains(&image))
+    };
+    assert!(is_attached());
+    drop(labs);
+    eventually("its loop device is free", Duration::from_secs(60), || !is_attached());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::ValueEnum;
 use clap_complete::Shell;
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// What to write

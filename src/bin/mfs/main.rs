@@ -22,6 +22,8 @@ struct Args {
     command: Command,
 }
 
+// Of most commands only the one that is called is put together (`defer`); not here, or `mfs help lab` would have no completions.
+// The structures of arguments have no doc comments therefore: those would come last, and replace what is said of the command.
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use crate::{out, stats};
 
-/// Arguments of `mfs select`.
+// Arguments of `mfs select`.
 #[derive(Debug, Arguments)]
 #[command(
     after_help = "Examples:\n  mfs select berta     (/mfs/selected is /mfs/berta, for this shell)\n  mfs select           (prints what is selected)\n  mfs select --clear"

@@ -17,7 +17,7 @@ use crate::out;
 /// The attribute of a mount's root that reads as the figures of the mount.
 const ATTRIBUTE: &str = "mfs.stats";
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs stats\n  mfs stats --node berta --all\n  mfs stats --json\n  mfs stats --prometheus"

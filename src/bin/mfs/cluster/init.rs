@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{Daemon, daemon, refused, span, trust_sentence};
 use crate::out::{print, print_json};
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs init\n  mfs init --name alpha --uses 20\n  mfs init --address 192.168.1.53"

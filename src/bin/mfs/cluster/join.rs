@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Daemon, daemon, refused, trust_sentence, warn};
 use crate::out::{print, print_json};
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs join MFS1-... 192.168.1.53\n  mfs join MFS1-...              (finds the cluster on the local network)\n  mfs join --ssh root@alpha      (fetches a token over ssh, from the first machine)"

@@ -8,7 +8,7 @@ use mfs_proto::v1;
 use super::{Daemon, refused};
 use crate::out::print;
 
-/// Arguments of `mfs block`.
+// Arguments of `mfs block`.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs block                  this node runs no jobs of other nodes any more\n  mfs block --when-busy      it runs them only while its own users do not need it\n  mfs block n2               the same of n2, which must trust root of this node"
@@ -21,7 +21,7 @@ pub(crate) struct BlockArgs {
     whom: Whom,
 }
 
-/// Arguments of `mfs unblock`.
+// Arguments of `mfs unblock`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs unblock\n  mfs unblock n2")]
 pub(crate) struct UnblockArgs {
@@ -29,7 +29,7 @@ pub(crate) struct UnblockArgs {
     whom: Whom,
 }
 
-/// Arguments of `mfs stay`.
+// Arguments of `mfs stay`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs stay\n  mfs stay n2")]
 pub(crate) struct StayArgs {
@@ -37,7 +37,7 @@ pub(crate) struct StayArgs {
     whom: Whom,
 }
 
-/// Arguments of `mfs nostay`.
+// Arguments of `mfs nostay`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs nostay\n  mfs nostay n2")]
 pub(crate) struct NostayArgs {
@@ -45,7 +45,7 @@ pub(crate) struct NostayArgs {
     whom: Whom,
 }
 
-/// Which node.
+// Which node.
 #[derive(Debug, clap::Args)]
 struct Whom {
     /// Its name or number; this node, if left out

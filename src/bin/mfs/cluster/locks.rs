@@ -11,7 +11,7 @@ use super::why::{Holder, length, number};
 use super::{Daemon, refused};
 use crate::out::{print, print_json};
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs locks\n  mfs locks --node n2\n  mfs locks --json\n\n\
                   Shown are the locks that mfsd holds for mounts. Those that processes of the node took on its \

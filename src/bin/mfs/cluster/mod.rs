@@ -27,6 +27,7 @@ use crate::out;
 
 /// The commands of this module.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Found a cluster on this machine
     Init(init::Args),
@@ -39,9 +40,11 @@ pub(crate) enum Command {
     /// The locks of applications at a node: held for its peers, and waited for
     Locks(locks::Args),
     /// Join tokens: make, list, revoke
-    Token(token::Args),
+    #[command(subcommand)]
+    Token(token::Command),
     /// Set how a node is used, remove a node, renew this one's certificate
-    Node(node::NodeArgs),
+    #[command(subcommand)]
+    Node(node::NodeCommand),
     /// Run no jobs of other nodes on a node, or only while it is idle
     Block(lend::BlockArgs),
     /// Run jobs of other nodes on a node again
@@ -54,7 +57,7 @@ pub(crate) enum Command {
     Leave(node::LeaveArgs),
 }
 
-/// Where mfsd is asked.
+// Where mfsd is asked.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Daemon {
     /// Where mfsd has its socket
@@ -76,8 +79,8 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Nodes(args) => block_on(nodes::run(args)),
         Command::Why(args) => block_on(why::run(args)),
         Command::Locks(args) => block_on(locks::run(args)),
-        Command::Token(args) => block_on(token::run(args)),
-        Command::Node(args) => block_on(node::run_node(args)),
+        Command::Token(command) => block_on(token::run(command)),
+        Command::Node(command) => block_on(node::run_node(command)),
         Command::Block(args) => block_on(lend::block(args)),
         Command::Unblock(args) => block_on(lend::unblock(args)),
         Command::Stay(args) => block_on(lend::stay(args)),

@@ -17,15 +17,10 @@ use mfs_proto::v1;
 use super::{Daemon, lend, refused, span, warn};
 use crate::out::{print, print_json};
 
-/// Arguments of `mfs node`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct NodeArgs {
-    #[command(subcommand)]
-    command: NodeCommand,
-}
-
+/// The commands of `mfs node`.
 #[derive(Debug, Subcommand)]
-enum NodeCommand {
+#[command(defer = true)]
+pub(crate) enum NodeCommand {
     /// Set how fast a node is taken for, or whether it tells its load
     Set(Set),
     /// Remove a node for good: its certificate is refused everywhere from now on
@@ -38,7 +33,7 @@ enum NodeCommand {
 #[command(
     after_help = "Settings:\n  speed=N      how fast a processor of it is; the yardstick has 10000\n  speed=auto   measure it, now and at each start\n  quiet=yes    tell no other node how busy it is: they send it no jobs\n  quiet=no     tell them\n\nExamples:\n  mfs node set n2 speed=15000\n  mfs node set n2 speed=auto\n  mfs node set n1 quiet=yes"
 )]
-struct Set {
+pub(crate) struct Set {
     /// Its name or number; another one than this must trust root of this node
     #[arg(value_name = "NODE")]
     node: String,
@@ -51,7 +46,7 @@ struct Set {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs node remove carla\n  mfs node remove 3")]
-struct Remove {
+pub(crate) struct Remove {
     /// Its name, number or id
     #[arg(value_name = "NODE")]
     node: String,
@@ -61,7 +56,7 @@ struct Remove {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs node renew\n  mfs node renew --json")]
-struct Renew {
+pub(crate) struct Renew {
     /// As JSON
     #[arg(long)]
     json: bool,
@@ -69,7 +64,7 @@ struct Renew {
     daemon: Daemon,
 }
 
-/// Arguments of `mfs leave`.
+// Arguments of `mfs leave`.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs leave\n  mfs leave --force   (the node that founded the cluster is gone)"
@@ -86,8 +81,8 @@ pub(crate) struct LeaveArgs {
 const LEFT: &str = "This machine is in no cluster any more.\n";
 
 /// Runs `mfs node`.
-pub(super) async fn run_node(args: NodeArgs) -> anyhow::Result<ExitCode> {
-    match args.command {
+pub(super) async fn run_node(command: NodeCommand) -> anyhow::Result<ExitCode> {
+    match command {
         NodeCommand::Set(args) => set(args).await,
         NodeCommand::Remove(args) => remove(args).await,
         NodeCommand::Renew(args) => renew(args).await,

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use super::{Daemon, refused, span};
 use crate::out::{print, print_json};
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "LOAD: processes that run or wait for a processor, and processors there are; - if the node was not heard lately.\nSPEED: of one processor; the yardstick has 10000. FREE: memory for new processes, GiB.\nFLAGS: blocked, when-idle, guests-go (mfs block), stay (mfs stay), quiet, speed-set (mfs node set).\n\nExamples:\n  mfs nodes\n  mfs nodes --json\n  mfs nodes --check-users"

@@ -11,15 +11,10 @@ use super::nodes::{table, whole};
 use super::{Daemon, refused, span};
 use crate::out::{print, print_json};
 
-/// Its arguments.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    command: Command,
-}
-
+/// Its commands.
 #[derive(Debug, Subcommand)]
-enum Command {
+#[command(defer = true)]
+pub(crate) enum Command {
     /// Make a token and print the line for the machine that is to join
     Create(Create),
     /// Show the tokens that can still be used
@@ -30,7 +25,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs token create\n  mfs token create --uses 50 --ttl 2h")]
-struct Create {
+pub(crate) struct Create {
     /// How many machines may join with it
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_535))]
     uses: u32,
@@ -46,7 +41,7 @@ struct Create {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs token list\n  mfs token list --json")]
-struct List {
+pub(crate) struct List {
     /// As JSON
     #[arg(long)]
     json: bool,
@@ -56,7 +51,7 @@ struct List {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs token revoke 3f9a01c2\n  mfs token revoke MFS1-...")]
-struct Revoke {
+pub(crate) struct Revoke {
     /// Its id, as `mfs token list` shows it, or the token itself
     #[arg(value_name = "TOKEN")]
     token: String,
@@ -87,8 +82,8 @@ pub(super) fn join_line(token: &str, host: &str) -> String {
 }
 
 /// Runs one of them.
-pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    match args.command {
+pub(super) async fn run(command: Command) -> anyhow::Result<ExitCode> {
+    match command {
         Command::Create(args) => create(args).await,
         Command::List(args) => list(args).await,
         Command::Revoke(args) => revoke(args).await,

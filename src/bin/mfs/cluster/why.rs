@@ -17,7 +17,7 @@ use super::{Daemon, refused, span};
 use crate::out::{print, print_json};
 use crate::stats::mountpoints_of_this_machine;
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs why /mfs/n2/srv/mail/inbox\n  mfs why /srv/mail/inbox --json\n\n\

@@ -14,7 +14,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::out::{print, tell};
 use stage::Stage;
 
-/// The arguments of `mfs demo`.
+// The arguments of `mfs demo`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  sudo mfs demo")]
 pub(crate) struct Args {}

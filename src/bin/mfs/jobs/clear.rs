@@ -9,7 +9,7 @@ use super::connect;
 use crate::cluster::{Daemon, refused};
 use crate::out::{line, tell};
 
-/// The arguments of `mfs expel`.
+// The arguments of `mfs expel`.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs expel\n\nReturns when all have been tried: before maintenance, or when its user comes back.\n\
@@ -20,7 +20,7 @@ pub(crate) struct ExpelArgs {
     daemon: Daemon,
 }
 
-/// The arguments of `mfs bring`.
+// The arguments of `mfs bring`.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs bring\n\nRoot brings all jobs of this node, others their own. Returns when all have been tried.\n\

@@ -8,7 +8,7 @@ use mfs_proto::v1;
 use super::connect;
 use crate::cluster::{Daemon, refused};
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs kill n1.3\n  mfs kill -s KILL n1.3 n1.4")]
 pub(crate) struct Args {

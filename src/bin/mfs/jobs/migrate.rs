@@ -14,7 +14,7 @@ use crate::out::{print, print_json, tell};
 /// The exit status when there is no such job, or it has ended.
 const ENDED: u8 = 3;
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs migrate n1.3 n2\n  mfs migrate n1.3 home\n  mfs migrate n1.3 best\n\n\

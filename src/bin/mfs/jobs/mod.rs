@@ -28,6 +28,7 @@ use crate::cluster::{Daemon, block_on};
 
 /// The commands of this module.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Run a program on the best node, or a named one; it sees the file tree of this one
     Run(run::Args),

@@ -11,7 +11,7 @@ use super::rows::{self, Row};
 use crate::cluster::{Daemon, length, refused, warn};
 use crate::out::{print, print_json};
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs ps\n  mfs ps --all\n  mfs ps --json\n\nSTAYS says why a job cannot be moved \

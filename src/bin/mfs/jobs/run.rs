@@ -26,7 +26,7 @@ use super::{along, connect, place, sys};
 use crate::cluster::{Daemon, refused};
 use crate::out;
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  mfs run -- make -j8\n  mfs run -n n2 -- hostname\n  \
                   mfs run --near /mfs/n3/data -- grep -r word /mfs/n3/data\n  \

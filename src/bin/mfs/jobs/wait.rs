@@ -19,7 +19,7 @@ const UNKNOWN: u8 = 127;
 /// How long a daemon that has just begun may take to see the others.
 const VIEW_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Its arguments.
+// Its arguments.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  mfs wait n1.3\n  mfs wait n1.3 n2.7\n\nExit status: that of the last job, as \

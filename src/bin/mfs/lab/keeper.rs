@@ -10,6 +10,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::thread::UnshareFlags;
 
+use super::disk;
 use super::down;
 use super::node::NAME;
 use super::process::Process;
@@ -116,5 +117,6 @@ fn prepare(home: &Home) -> anyhow::Result<()> {
             );
         }
     }
+    disk::mount(home)?;
     switch::build()
 }

@@ -8,6 +8,7 @@
 mod cgroup;
 mod cluster;
 mod daemon;
+mod disk;
 mod down;
 mod enter;
 mod faults;
@@ -37,7 +38,7 @@ use clap::Subcommand;
 use names::{LabName, LabNode};
 use state::{DEFAULT_STATE, Home, Lab};
 
-/// The arguments of `mfs lab`.
+// The arguments of `mfs lab`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Directory that holds the state of labs
@@ -47,7 +48,7 @@ pub(crate) struct Args {
     command: Command,
 }
 
-/// Which lab is meant.
+// Which lab is meant.
 #[derive(Debug, clap::Args)]
 struct Which {
     /// Name of the lab
@@ -55,7 +56,7 @@ struct Which {
     name: LabName,
 }
 
-/// Which node is meant.
+// Which node is meant.
 #[derive(Debug, clap::Args)]
 struct WhichNode {
     #[command(flatten)]
@@ -65,6 +66,7 @@ struct WhichNode {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// Bring a lab up; returns when every node sees every other in /mfs
     Up {

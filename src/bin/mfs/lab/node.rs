@@ -25,7 +25,7 @@ pub(super) const NAME: &str = "mfs";
 pub(super) fn start(lab: &Lab, node: LabNode) -> anyhow::Result<Process> {
     let keeper = lab.keeper()?;
     let dir = lab.home.node_dir(node);
-    for (part, mode) in [("data", 0o755), ("mfs", 0o700), ("root", 0o755)] {
+    for (part, mode) in [("mfs", 0o700), ("root", 0o755)] {
         let part = dir.join(part);
         fs::create_dir_all(&part)
             .and_then(|()| fs::set_permissions(&part, fs::Permissions::from_mode(mode)))

@@ -13,6 +13,7 @@ use rustix::mount::{
 };
 
 use super::cgroup;
+use super::disk;
 use super::mounts::{self, Mount};
 use super::names::LabNode;
 use super::programs::Programs;
@@ -146,8 +147,9 @@ fn passed(lab: &Lab, node: LabNode) -> anyhow::Result<Vec<Passed>> {
             .with_context(|| format!("cannot open {}", source.display()))?;
         Ok(Passed { source: fd, target, is_dir: source.is_dir() })
     };
-    let mut passed =
-        vec![open(&home.join("data"), "/data")?, open(&home.join("mfs"), "/var/lib/mfs")?];
+    let data = disk::data_of(lab, node);
+    fs::create_dir_all(&data).with_context(|| format!("cannot make {}", data.display()))?;
+    let mut passed = vec![open(&data, "/data")?, open(&home.join("mfs"), "/var/lib/mfs")?];
     if let Some(group) = cgroup::group(lab, node)? {
         // As in a container: so the node finds out how much of the machine is its own.
         passed.push(open(&group, CGROUP)?);

@@ -7,7 +7,8 @@
 //! STATE/NAME/keeper        the process that holds the switch
 //! STATE/NAME/n1/init       the first process of the node
 //! STATE/NAME/layers/n1/     what the node wrote over the machine's tree
-//! STATE/NAME/n1/data/      /data of the node
+//! STATE/NAME/n1/data/      /data of the node, unless there is
+//! STATE/NAME/disk.img      the lab's own disk; the keeper has it mounted at disk/
 //! STATE/NAME/n1/mfs/       /var/lib/mfs of the node
 //! STATE/NAME/n1/root/      where the node's root is put together; empty outside its namespace
 //! ```

@@ -9,6 +9,7 @@ use mfs::clock;
 
 use super::cgroup;
 use super::cluster;
+use super::disk;
 use super::down;
 use super::keeper::Leash;
 use super::names::{LabNode, MOST_NODES};
@@ -28,7 +29,7 @@ pub(super) enum Transport {
     Plaintext,
 }
 
-/// The arguments of `mfs lab up`.
+// The arguments of `mfs lab up`.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 #[command(
@@ -48,6 +49,9 @@ pub(super) struct Up {
     /// Processes of the nodes use their files through /mfs alone: more may wait (`local = "mfs-only"`, mfsd.toml)
     #[arg(long)]
     mfs_only: bool,
+    /// Keep the nodes' /data on an ext4 of the lab's own, of so many GiB, not on the machine's file system
+    #[arg(long, value_name = "GIB", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    disk: Option<u16>,
     /// Mount options in the nodes' /etc/fstab
     #[arg(long, value_name = "OPTIONS", default_value = "dfsa=1", value_parser = mount_options)]
     mount_options: String,
@@ -112,6 +116,9 @@ impl Up {
             .mode(0o700)
             .create(&dir)
             .with_context(|| format!("cannot make {}", dir.display()))?;
+        if let Some(gibibytes) = self.disk {
+            disk::make(&lab.home, gibibytes)?;
+        }
         let leash = Leash::start(&lab.home)?;
         lab.save()?;
         match lab.settings.cpus {
