@@ -11,7 +11,7 @@ use super::post_copy::start_with_failing_criu;
 
 /// Begins CRIU's `lazy-pages` with a relay between it and the daemon; requests are as `pages/frame.rs` of mfsd has them.
 const RELAY: &str = r#"
-import collections, mmap, os, socket, struct, subprocess, sys, threading, time
+import collections, mmap, os, signal, socket, struct, subprocess, sys, threading, time
 if sys.argv[1] == "begin":
     bytes_each, criu = sys.argv[2], sys.argv[3:]
     daemon = int(criu[criu.index("--ps-socket") + 1])
@@ -30,7 +30,10 @@ while request := criu.recv(32, socket.MSG_WAITALL):
     _, pages, _, process = struct.unpack("IQQQ", request)
     asked[process] += pages * mmap.PAGESIZE
     while asked[process] > int(sys.argv[1]) and not os.path.exists("/data/rest") and os.getppid() == parent:
-        open("/data/held-up", "w").close(); time.sleep(0.01)
+        open("/data/held-up", "w").close()
+        # CRIU polls without a pause while it waits, and would take a processor from the tests beside this one.
+        try: os.kill(parent, signal.SIGSTOP); time.sleep(0.1); os.kill(parent, signal.SIGCONT); time.sleep(0.002)
+        except ProcessLookupError: pass
     daemon.sendall(request)
 "#;
 

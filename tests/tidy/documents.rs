@@ -1,5 +1,7 @@
 //! Rules about what documents and code owe each other.
 
+use std::collections::HashSet;
+
 use super::source::{nobody, project, sources};
 
 fn read(path: &str) -> String {
@@ -17,11 +19,11 @@ fn every_metric_is_kept() {
         .collect();
     assert!(symbols.len() > 20, "the declarations no longer read as this rule expects");
     let sources = sources();
-    let kept = |symbol: &str| {
-        let outside = sources.iter().filter(|s| !s.path.starts_with("src/telemetry/"));
-        outside.flat_map(|s| s.shipped()).any(|(_, line)| super::source::has_word(line, symbol))
-    };
-    let unkept = symbols.iter().filter(|s| !kept(s));
+    let outside = sources.iter().filter(|s| !s.path.starts_with("src/telemetry/"));
+    let words: HashSet<_> = (outside.flat_map(|s| s.shipped()))
+        .flat_map(|(_, line)| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'))
+        .collect();
+    let unkept = symbols.iter().filter(|symbol| !words.contains(*symbol));
     nobody("a metric that is declared is also updated:", unkept.map(|s| (*s).to_owned()).collect());
 }
 
@@ -48,6 +50,9 @@ fn check_promises(path: &str) {
     let promises = document.split("\n## What holds\n").nth(1).expect("the part `What holds`");
     let promises = promises.split("\n## ").next().unwrap_or(promises);
     let sources = sources();
+    let functions: HashSet<_> = (sources.iter().flat_map(|s| s.text.split("fn ").skip(1)))
+        .filter_map(|rest| Some(rest.split_once('(')?.0))
+        .collect();
     let mut broken = Vec::new();
     let mut count = 0;
     for promise in promises.split("\n\n").filter(|p| p.trim_start().starts_with("* ")) {
@@ -60,8 +65,7 @@ fn check_promises(path: &str) {
             broken.push(format!("no test: {}", promise.trim()));
         }
         for test in tests {
-            let function = format!("fn {}(", test.rsplit("::").next().unwrap_or(test));
-            if !sources.iter().any(|s| s.text.contains(&function)) {
+            if !functions.contains(test.rsplit("::").next().unwrap_or(test)) {
                 broken.push(format!("no such test: {test}"));
             }
         }
