@@ -3,9 +3,10 @@
 #   make            build release binaries, manual pages and completions
 #   make trained    the same, but built twice with a training between: faster programs (docs/PERFORMANCE.md); needs root, as make demo
 #   make demo       a cluster of three nodes on this machine, at work (takes itself down)
-#   make test       all tests, with their set-up; at most 40 minutes on two cores
-#   make check      what every change must pass: format, lints, documentation, house rules, tests
-#   make soak       long runs, by seed, and 200 rounds of coherence: make soak seed=7 minutes=60
+#   make test       all tests but the long ones, with their set-up; at most 40 minutes on two cores
+#   make test-long  the long ones; some minutes more
+#   make check      what every change must pass: format, lints, documentation, house rules, and both kinds of tests
+#   make soak       the long tests, runs by seed, and 200 rounds of coherence: make soak seed=7 minutes=60
 #   make stress     real programs that move while they run: make stress seed=7 moves=10; writes docs/STRESS.md
 #   make bench      what files and jobs cost; writes docs/BENCHMARKS.md, PERFORMANCE.md, SCALING.md, JOB-FIGURES.md; wants an idle machine
 #   make install    to PREFIX (/usr/local), below DESTDIR; make uninstall takes it away and leaves data
@@ -33,7 +34,7 @@ seed ?= 1
 minutes ?= 30
 moves ?= 10
 
-.PHONY: all trained manuals bench bench-parts demo test check fmt clippy doc tidy soak stress install uninstall clean
+.PHONY: all trained manuals bench bench-parts demo test test-long check fmt clippy doc tidy soak stress install uninstall clean
 
 all:
 	@scripts/preflight build
@@ -63,7 +64,10 @@ demo:
 test:
 	@scripts/once scripts/test
 
-check: fmt clippy doc test
+test-long:
+	@scripts/once scripts/test --workspace --test cluster --test jobs -- --ignored
+
+check: fmt clippy doc test test-long
 
 fmt:
 	cargo fmt --all --check
@@ -77,8 +81,7 @@ doc:
 tidy:
 	cargo test --locked -p mfs-tests --test tidy
 
-soak:
-	@scripts/preflight test
+soak: test-long
 	@scripts/soak $(seed) $(minutes)
 
 bench:

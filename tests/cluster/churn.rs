@@ -44,6 +44,7 @@ fn leaves_nothing(work: impl Fn(Node<'_>, Node<'_>)) {
 const DIRECTORY: &str = "/mfs/n1/data/d";
 
 #[test]
+#[ignore = "make test-long"]
 fn files_that_a_mount_has_made_and_removed() {
     let steps = "replace store link remove_tree miss look remove remove remove remove";
     leaves_nothing(|own, other| {

@@ -99,6 +99,7 @@ fn appends_happen_once() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn names_are_made_and_removed_once() {
     let cluster = Setup::nodes(2).up();
     cluster.node(2).run("mkdir /data/d");

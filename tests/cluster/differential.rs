@@ -87,6 +87,7 @@ fn random_calls_end_as_in_a_local_directory() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn so_they_do_where_changes_are_made_later() {
     compare(Setup::nodes(1).mfs_only());
 }

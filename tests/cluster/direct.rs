@@ -260,6 +260,7 @@ fn a_program_that_has_lost_its_mode_is_not_written_while_it_runs() {
 
 /// However both meet: what others remember when it is over is what is there.
 #[test]
+#[ignore = "make test-long"]
 fn what_others_look_at_meanwhile_is_not_old_afterwards() {
     change_and_look("/data/d", 15);
 }

@@ -60,6 +60,7 @@ fn what_the_program_has_released_goes_by_itself_and_the_rest_stays() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn readers_and_writers_everywhere_take_turns() {
     let cluster = with_base(Setup::nodes(3));
     let reader = format!(

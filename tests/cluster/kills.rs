@@ -83,6 +83,7 @@ fn programs_notice_no_kill() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn nor_do_they_where_changes_are_kept_back_beyond_their_calls() {
     nothing_is_noticed(&Setup::nodes(2).mounted("dfsa=1,hard").mfs_only().up());
 }
@@ -112,11 +113,13 @@ fn no_transaction_is_lost(setup: Setup) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn readers_and_writers_of_one_database_notice_no_kill() {
     no_transaction_is_lost(Setup::nodes(3));
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn nor_do_those_where_its_journal_is_made_and_removed_later() {
     no_transaction_is_lost(Setup::nodes(3).mfs_only());
 }

@@ -44,6 +44,7 @@ fn readings_that_queue_for_longer_than_the_timeout_succeed() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_recall_waits_for_stores_that_take_long_to_come_home() {
     let cluster = linked(Setup::nodes(3), "16");
     cluster.node(2).run("truncate -s 14M /mfs/n2/data/f");

@@ -171,6 +171,7 @@ fn python(node: Node<'_>, script: &str, arguments: &[&str]) -> Child {
 
 /// The kernel looks up the paths of link(2) twice at most, and the second one after the file.
 #[test]
+#[ignore = "make test-long"]
 fn a_link_to_a_file_that_is_being_replaced_is_never_stale() {
     let cluster = Setup::nodes(3).up();
     cluster.node(3).run("cd /data && mkdir p q r s && touch p/a p/b q/a q/b && touch -d @0 s");
@@ -247,6 +248,7 @@ for _ in range(turns):
 
 /// Who was sent back once may find the name free, and then be given a file that the kernel knows by a name of before.
 #[test]
+#[ignore = "make test-long"]
 fn who_makes_a_name_that_others_move_is_not_told_estale() {
     let cluster = Setup::nodes(3).up();
     let rival = |(node, kind)| python(cluster.node(node), RIVAL, &[kind]);

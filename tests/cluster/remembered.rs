@@ -73,6 +73,7 @@ fn ten_thousand_files_that_nobody_changed_are_looked_at_and_read_again_without_a
 
 /// A file that finds no room among the guarded ones takes three requests, and more than half of these would not.
 #[test]
+#[ignore = "make test-long"]
 fn more_files_than_may_be_guarded_take_one_request_each_and_are_never_old() {
     reads_more_than_may_be_guarded(100, 1);
 }
@@ -80,6 +81,7 @@ fn more_files_than_may_be_guarded_take_one_request_each_and_are_never_old() {
 /// Fetched far ahead of their reader, those that find no room would be recalled unused, and take two requests. On an overloaded
 /// machine that still happens now and then (docs/OPTIMISATIONS.md), so a new mount tries again.
 #[test]
+#[ignore = "make test-long"]
 fn so_do_those_of_one_directory() {
     reads_more_than_may_be_guarded(1, 4);
 }

@@ -94,16 +94,19 @@ fn who_does_not_own_a_file_that_is_being_replaced_is_not_told_estale() {
 
 /// The kernel would take ESTALE for a refusal (proc_sys_fs(5), `protected_hardlinks`).
 #[test]
+#[ignore = "make test-long"]
 fn nor_is_he_refused_a_link_to_it() {
     assert_eq!(told(&["replace", "replace", "replace"], 120, &["link", "link", "link"]), "");
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn nor_is_he_told_estale_in_directories_that_keep_changing_places() {
     assert_eq!(told(&["swap", "swap"], 180, &["follow", "follow", "follow", "make"]), "");
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn nor_in_one_that_is_removed_and_made_again() {
     assert_eq!(told(&["remake", "remake"], 150, &["enter", "enter", "enter"]), "");
 }

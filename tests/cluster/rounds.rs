@@ -72,6 +72,7 @@ print('begun', flush=True)\n{first}\n{GO_ROUND}"
 
 /// A busy machine may hold the program up for a second. Without rounds a third of the leases end in each attempt.
 #[test]
+#[ignore = "make test-long"]
 fn leases_outlast_the_waits_for_the_other_files_and_end_with_the_writing() {
     for operation in ["Create", "Write", "Read"] {
         assert!((0..3).any(|_| are_kept_while_it_lags(operation)), "{operation}");
@@ -80,6 +81,7 @@ fn leases_outlast_the_waits_for_the_other_files_and_end_with_the_writing() {
 
 /// The room that files have in common takes the beginnings of 1,024. Each has a count, which the home sets anew in every seventh.
 #[test]
+#[ignore = "make test-long"]
 fn who_reads_and_writes_many_files_in_turn_fetches_each_once_until_another_writes() {
     let cluster = Setup::nodes(2).keeping().patient().up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));

@@ -46,6 +46,7 @@ fn busy_jobs_spread_while_they_run_and_those_that_are_to_stay_do_not() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_that_cannot_move_keeps_no_other_from_moving() {
     let cluster = Setup::nodes(2).cpus("0.4").up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));

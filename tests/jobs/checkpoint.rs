@@ -165,6 +165,7 @@ fn a_job_goes_on_although_that_cannot_be_told() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_goes_on_when_its_nodes_die_one_after_the_other() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);
@@ -326,6 +327,7 @@ fn a_job_that_waits_to_be_restarted_can_be_killed() {
 
 /// Moves and checkpoints wait for each other; what a job has stopped stays stopped.
 #[test]
+#[ignore = "make test-long"]
 fn a_job_moves_between_its_checkpoints() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);

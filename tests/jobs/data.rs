@@ -82,11 +82,13 @@ fn a_job_that_reads_a_file_of_a_node_again_and_again_is_moved_there() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_that_writes_a_file_of_a_node_again_and_again_is_moved_there() {
     is_moved_to_n3(WRITES);
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_that_reads_more_from_the_disk_of_its_node_stays() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);

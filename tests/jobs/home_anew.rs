@@ -15,6 +15,7 @@ use super::{jobs, text};
 const LONG_WITHOUT_HOME: Duration = Duration::from_secs(130);
 
 #[test]
+#[ignore = "make test-long"]
 fn memory_follows_although_the_home_begins_anew() {
     let cluster = Setup::nodes(3).up();
     let (n1, n2, n3) = (cluster.node(1), cluster.node(2), cluster.node(3));

@@ -124,6 +124,7 @@ const LOCKS: usize = 5;
 
 /// The locks of a job go along with it; at no moment can anybody else have them.
 #[test]
+#[ignore = "make test-long"]
 fn locks_go_along_and_nobody_gets_them_meanwhile() {
     let mut held = Held::begin(1);
     let rivals = [(1, "/data"), (2, "/mfs/n1/data"), (3, "/mfs/n1/data")];

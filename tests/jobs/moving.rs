@@ -114,6 +114,7 @@ fn a_criu_below_tmp_restores() {
 
 /// What openMosix was first tried with.
 #[test]
+#[ignore = "make test-long"]
 fn the_founding_experiments_come_out_equal_wherever_they_ran() {
     let cluster = Setup::nodes(3).up();
     let line = "

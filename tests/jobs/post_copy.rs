@@ -99,6 +99,7 @@ pub(super) fn other_criu(node: Node<'_>) -> String {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_large_memory_follows_a_job_that_runs_already() {
     let cluster = Setup::nodes(3).up();
     let job = begin(&cluster, 100);
@@ -171,6 +172,7 @@ fn memory_follows_wherever_a_stack_pointer_is() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_target_that_fails_leaves_a_large_job_where_it_was() {
     let cluster = Setup::nodes(3).up();
     let job = begin(&cluster, 100);
@@ -374,6 +376,7 @@ print("fine"); raise SystemExit(9)
 
 /// CRIU gives the small ones their memory first, and is done with them then.
 #[test]
+#[ignore = "make test-long"]
 fn a_process_that_has_its_memory_changes_it_while_that_of_others_follows() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);
