@@ -4,7 +4,7 @@
 #   make trained    the same, but built twice with a training between: faster programs (docs/PERFORMANCE.md); needs root, as make demo
 #   make demo       a cluster of three nodes on this machine, at work (takes itself down)
 #   make test       all tests but the long ones, with their set-up; at most 40 minutes on two cores
-#   make test-long  the long ones; some minutes more
+#   make test-long  the long ones; a third of that more
 #   make check      what every change must pass: format, lints, documentation, house rules, and both kinds of tests
 #   make soak       the long tests, runs by seed, and 200 rounds of coherence: make soak seed=7 minutes=60
 #   make stress     real programs that move while they run: make stress seed=7 moves=10; writes docs/STRESS.md
@@ -65,7 +65,7 @@ test:
 	@scripts/once scripts/test
 
 test-long:
-	@scripts/once scripts/test --workspace --test cluster --test jobs -- --ignored
+	@scripts/once scripts/test --workspace --test cluster --test coherence --test jobs -- --ignored
 
 check: fmt clippy doc test test-long
 

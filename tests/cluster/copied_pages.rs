@@ -20,6 +20,7 @@ fn fetched(cluster: &Cluster) -> u64 {
 
 /// Without copies each step would fetch it.
 #[test]
+#[ignore = "make test-long"]
 fn a_file_that_grows_by_200_steps_is_fetched_a_few_times() {
     let cluster = Setup::nodes(2).up();
     for grow in ["os.ftruncate(f, size + 5000)", "os.pwrite(f, bytes(5000), size)"] {
@@ -37,6 +38,7 @@ fn a_file_that_grows_by_200_steps_is_fetched_a_few_times() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn whatever_is_done_here_it_has_the_bytes_of_a_local_file() {
     let program = "
 dice, own = random.Random(1), os.memfd_create('own'); os.ftruncate(own, 100 * P)

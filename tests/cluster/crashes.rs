@@ -159,6 +159,7 @@ fn killed_at(point: &str, case: &Case, n1: Node<'_>, n2: Node<'_>) -> String {
 /// Nothing is done twice and nothing is left out, and the program notices nothing: the next mfsd knows, or finds
 /// out, what became of it.
 #[test]
+#[ignore = "make test-long"]
 fn what_must_be_done_once_is_not_done_twice() {
     let cluster = Setup::nodes(2).mounted(PATIENT).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));

@@ -82,6 +82,7 @@ fn compare(setup: Setup) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn random_calls_end_as_in_a_local_directory() {
     compare(Setup::nodes(1));
 }

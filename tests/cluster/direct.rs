@@ -266,6 +266,7 @@ fn what_others_look_at_meanwhile_is_not_old_afterwards() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn nor_is_it_on_an_overlay() {
     change_and_look(OVERLAY, 8);
 }
@@ -369,6 +370,7 @@ for line in sys.stdin:
 /// Who comes by a path, and who stands in a directory, on the node itself and elsewhere: what they do first they ask for
 /// while there is no mfsd.
 #[test]
+#[ignore = "make test-long"]
 fn who_works_in_a_tree_does_not_notice_that_its_mfsd_has_new_settings() {
     use std::io::{BufRead, BufReader, Write};
     let cluster = with_consent();

@@ -24,6 +24,7 @@ fn stored(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn who_has_stored_can_be_killed_and_loses_nothing() {
     for waits in ["os.close(f)", "there.flush()", "os.fsync(f)", "time.sleep(60)"] {
         let cluster = with_file();

@@ -78,6 +78,7 @@ fn nothing_is_noticed(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn programs_notice_no_kill() {
     nothing_is_noticed(&Setup::nodes(2).mounted("dfsa=1,hard").up());
 }

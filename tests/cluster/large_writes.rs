@@ -81,6 +81,7 @@ os.close(f)";
 
 /// Also when the file was changed by a write of which the killed daemon had noted nothing.
 #[test]
+#[ignore = "make test-long"]
 fn a_kill_in_the_middle_of_writing_is_not_noticed() {
     let cluster = cluster();
     for (bytes, message) in [("100", 1), ("12M", 3)] {

@@ -34,6 +34,7 @@ fn a_message_may_take_longer_than_a_ping() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn readings_that_queue_for_longer_than_the_timeout_succeed() {
     let cluster = linked(Setup::nodes(2).mounted("timeo=6"), "16");
     cluster.node(2).run("truncate -s 24M /mfs/n2/data/f");
@@ -62,6 +63,7 @@ print('begun', flush=True); sys.stdin.readline()";
 
 /// They take 25 s, which nobody else would be let wait. The home counts whole messages, so each takes well under its patience.
 #[test]
+#[ignore = "make test-long"]
 fn stores_that_nobody_waits_for_take_their_time_after_a_cut() {
     let cluster = Setup::nodes(2).up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));

@@ -150,6 +150,7 @@ while not select.select([sys.stdin], [], [], 0.002)[0]: os.pwrite(f, b'new', 0)"
 
 /// Who waits for a reader whose node stands still is let in when the lease is over, and when mfsd is, with or without its caretaker.
 #[test]
+#[ignore = "make test-long"]
 fn a_porter_holds_nobody_for_ever() {
     for killed in [None, Some("mfsd"), Some("'mfsd|mfs-caretaker'")] {
         let cluster = Setup::nodes(2).mounted("dfsa=1,hard").up();

@@ -27,6 +27,7 @@ fn lost(node: Node<'_>, file: &str, own: &str, beside: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn stores_and_other_changes_of_their_page_undo_nothing() {
     let cluster = Setup::nodes(3).up();
     let [n1, n2, n3] = [1, 2, 3].map(|number| cluster.node(number));

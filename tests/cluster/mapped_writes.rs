@@ -59,6 +59,7 @@ fn others_see_it_at_once_and_what_they_write_over_it_is_loaded() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_writer_loads_what_he_wrote_while_another_process_loads_that_page() {
     let program = "
 if not os.fork():

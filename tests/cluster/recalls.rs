@@ -187,6 +187,7 @@ fn a_link_to_a_file_that_is_being_replaced_is_never_stale() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn many_hands_in_one_tree_neither_hang_nor_see_what_is_not_there() {
     let (turns, seed) = (number("RECALL_TURNS", 200), number("RECALL_SEED", 1));
     let cluster = Setup::nodes(3).up();

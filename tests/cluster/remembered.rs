@@ -51,6 +51,7 @@ fn what_nobody_changed_is_asked_for_once() {
 /// those that git has noted at home, so that it reads them all. They lie on the tree's own file system: what is mounted
 /// below it is not kept busy for long.
 #[test]
+#[ignore = "make test-long"]
 fn ten_thousand_files_that_nobody_changed_are_looked_at_and_read_again_without_asking() {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));

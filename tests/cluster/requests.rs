@@ -90,6 +90,7 @@ fn changes_of_an_own_directory_leave_its_name_in_no_doubt_when_its_parent_is_not
 
 /// As in a scratch directory in which each job has its own.
 #[test]
+#[ignore = "make test-long"]
 fn nor_is_the_name_of_a_remote_one_looked_up_for_each_new_file_while_its_parent_is_busy() {
     for setup in [Setup::nodes(2), Setup::nodes(2).mfs_only()] {
         let cluster = filled_as(setup);

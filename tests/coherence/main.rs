@@ -5,7 +5,7 @@
 //! `COHERENCE_ROUNDS` says how often each case is played between mounts (3), and `COHERENCE_FIRST` with which round
 //! it begins (0): chance goes by that number. The other pairs, and the cases that count messages, are played once in
 //! twenty rounds. The two change parts from round to round, and every second case begins with them changed. A case fails
-//! if one round of it fails.
+//! if one round of it fails. The pairs `stacked`, `strict` and `later-direct` are left to `make test-long` (`--ignored`).
 
 // Cases are functions of this suite's own harness, which clippy does not know for tests.
 #![allow(clippy::unwrap_used)]
@@ -143,6 +143,8 @@ fn main() -> ExitCode {
                     lengths::note(&name, begun.elapsed());
                     expected.judge(&name, played).map_err(Failed::from)
                 });
+                let is_long = matches!(pair, Pair::Stacked | Pair::Strict | Pair::LaterDirect);
+                let trial = trial.with_ignored_flag(is_long);
                 if plays_alone { &mut alone } else { &mut trials }.push(trial);
             }
         }

@@ -88,6 +88,7 @@ fn a_job_that_cannot_move_keeps_no_other_from_moving() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn jobs_go_to_the_node_with_the_larger_quota() {
     let cluster = Setup::nodes(2).cpus("0.2").up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));

@@ -37,6 +37,7 @@ END
 "##;
 
 #[test]
+#[ignore = "make test-long"]
 fn a_build_is_spread_over_nodes_and_comes_out_as_at_home() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);

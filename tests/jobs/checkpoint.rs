@@ -108,6 +108,7 @@ fn nothing_is_left(cluster: &Cluster, nodes: &[u32]) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn images_are_made_although_the_word_for_the_first_is_lost() {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
@@ -138,6 +139,7 @@ fn a_command_that_has_stopped_with_its_job_goes_on_with_an_earlier_image() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_stopped_job_that_a_new_daemon_has_to_restart_waits_until_it_is_continued() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
@@ -194,6 +196,7 @@ fn a_job_goes_on_when_its_nodes_die_one_after_the_other() {
 
 /// A node that is cut off ends its copy before another lets one go.
 #[test]
+#[ignore = "make test-long"]
 fn of_a_job_whose_node_is_cut_off_there_are_never_two() {
     let cluster = Setup::nodes(3).up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));
@@ -214,6 +217,7 @@ fn of_a_job_whose_node_is_cut_off_there_are_never_two() {
 
 /// Its node ends it when it has been without its home for some seconds.
 #[test]
+#[ignore = "make test-long"]
 fn a_job_goes_on_when_its_home_is_back() {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
@@ -235,6 +239,7 @@ fn a_job_goes_on_when_its_home_is_back() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_goes_on_when_its_machine_was_started_anew() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
@@ -360,6 +365,7 @@ const HOLDER: &str = "
     exit 7";
 
 #[test]
+#[ignore = "make test-long"]
 fn locks_are_taken_anew_or_the_job_is_lost() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);
@@ -429,6 +435,7 @@ removed.seek(0); print(removed.read()); sys.exit(9)
 
 /// A detached job tells nobody, and its end is remembered.
 #[test]
+#[ignore = "make test-long"]
 fn connections_between_its_processes_and_removed_files_belong_to_an_image() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
@@ -448,6 +455,7 @@ fn connections_between_its_processes_and_removed_files_belong_to_an_image() {
 
 /// Images that cannot be written leave the job alone, and the ones before stay.
 #[test]
+#[ignore = "make test-long"]
 fn a_full_disk_leaves_the_job_and_its_last_image_alone() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);

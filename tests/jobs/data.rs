@@ -77,6 +77,7 @@ fn is_moved_to_n3(program: &str) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_that_reads_a_file_of_a_node_again_and_again_is_moved_there() {
     is_moved_to_n3(READS);
 }

@@ -173,6 +173,7 @@ print("fine"); sys.exit(9)
 "#;
 
 #[test]
+#[ignore = "make test-long"]
 fn threads_timers_and_files_without_names_move_along() {
     let cluster = Setup::nodes(3).up();
     cluster.node(1).run(&format!("cat >/data/program.py <<'EOF'\n{PROGRAM}\nEOF"));
@@ -371,6 +372,7 @@ print('fine')";
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn the_time_that_a_job_has_used_goes_along() {
     let cluster = Setup::nodes(3).up();
     let line = "

@@ -21,6 +21,7 @@ mpi.MPI_Finalize()
 "#;
 
 #[test]
+#[ignore = "make test-long"]
 fn processes_are_launched_as_by_ssh_and_speak_with_each_other() {
     let cluster = Setup::nodes(3).up();
     let n1 = cluster.node(1);

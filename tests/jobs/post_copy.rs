@@ -210,6 +210,7 @@ fn memory_that_cannot_be_left_out_goes_with_the_images() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn memory_is_counted_that_has_come_before_the_job_is_known_to_run() {
     let cluster = Setup::nodes(2).up();
     // The keeper gets the number of the first process only when nobody fetches pages any more.
@@ -224,6 +225,7 @@ fn memory_is_counted_that_has_come_before_the_job_is_known_to_run() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn an_ordinary_users_memory_follows() {
     let cluster = Setup::nodes(2).up();
     let n1 = cluster.node(1);
@@ -239,6 +241,7 @@ fn an_ordinary_users_memory_follows() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn guests_are_expelled_when_their_memory_has_left_too() {
     let cluster = Setup::nodes(3).up();
     let held_up = HeldUp::after(cluster.node(3), 32);
@@ -262,6 +265,7 @@ fn guests_are_expelled_when_their_memory_has_left_too() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_is_lost_with_the_memory_that_does_not_follow() {
     let cluster = Setup::nodes(3).up();
     for goes in [2, 3] {

@@ -133,6 +133,7 @@ fn a_command_that_waits_for_its_reader_keeps_its_job_at_a_new_daemon() {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_new_daemon_continues_a_command_and_its_job_together() {
     let cluster = Setup::nodes(3).up();
     let job = stopped(&cluster);

@@ -223,6 +223,7 @@ fn on_a_slow_terminal(arguments: &str) {
 }
 
 #[test]
+#[ignore = "make test-long"]
 fn a_job_that_is_faster_than_its_terminal_moves_and_loses_nothing() {
     on_a_slow_terminal("'-n n2' 'mfs migrate n1.1 n3' 'mfs migrate n1.1 n1' 'mfs migrate n1.1 n2'");
 }

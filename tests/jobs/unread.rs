@@ -70,6 +70,7 @@ fn it_is_stopped_and_continued() {
 
 /// Each move takes along what lay in its pipe, which it fills again.
 #[test]
+#[ignore = "make test-long"]
 fn it_moves_until_too_much_is_kept_and_loses_nothing() {
     let cluster = Setup::nodes(3).up();
     let job = unread(&cluster);
