@@ -31,7 +31,8 @@ impl Export {
         let path = proc_path(found.as_fd());
         let _as_caller = Impersonation::begin(caller)?;
         let value = read_whole(|buffer| {
-            Ok(rustix::fs::getxattr(&path, name.as_os(), spare_capacity(buffer))?)
+            let length = rustix::fs::getxattr(&path, name.as_os(), spare_capacity(buffer));
+            length.map_err(|errno| as_told(name.as_bytes(), errno.into()))
         })?;
         Ok(value.into())
     }
@@ -84,7 +85,14 @@ impl Export {
 /// Whether a file is known to have no attribute of this name.
 pub(super) fn lacks(file: BorrowedFd<'_>, name: &[u8]) -> bool {
     let length = rustix::fs::getxattr(proc_path(file), name, &mut [0_u8; 0]);
-    length == Err(rustix::io::Errno::NODATA)
+    length.is_err_and(|errno| as_told(name, errno.into()) == Errno::NoData)
+}
+
+/// Where a file system has no access control lists, its files lack one. A mount's kernel would end each call of anybody but the owner
+/// with any other error (fs/fuse/acl.c, `__fuse_get_acl`).
+fn as_told(name: &[u8], errno: Errno) -> Errno {
+    let is_acl = name == Xattrs::ACL || name == Xattrs::DEFAULT_ACL;
+    if is_acl && errno == Errno::OpNotSupp { Errno::NoData } else { errno }
 }
 
 /// What goes with the attributes of a file.

@@ -62,5 +62,6 @@ mod slow_node;
 mod stopped;
 mod trees_later;
 mod two_places;
+mod unleased;
 mod unpassed;
 mod unwritten;
