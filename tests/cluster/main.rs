@@ -60,6 +60,7 @@ mod shortcuts;
 mod slow_disk;
 mod slow_node;
 mod stopped;
+mod together;
 mod trees_later;
 mod two_places;
 mod unleased;

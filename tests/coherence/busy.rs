@@ -1,6 +1,6 @@
 //! Directories in which others change names all the time: what is remembered of them in spite of that is never old.
 
-use libc::RENAME_EXCHANGE;
+use libc::{O_CREAT, O_EXCL, O_WRONLY, RENAME_EXCHANGE};
 use rustix::io::Errno;
 
 use super::actor::Actor;
@@ -10,7 +10,9 @@ cases! {
     EVERYWHERE:
         names_that_outlast_a_change_beside_them_follow_their_own,
         so_do_those_that_outlast_a_change_in_them,
+        so_does_one_that_was_just_made_and_written,
         a_busy_directory_is_closed_at_once,
+        a_busy_directory_is_not_found_where_it_was,
         a_busy_directory_tells_its_own_attributes_exactly;
 }
 
@@ -74,6 +76,30 @@ fn so_do_those_that_outlast_a_change_in_them(two: &Two<'_>) {
     }
 }
 
+fn so_does_one_that_was_just_made_and_written(two: &Two<'_>) {
+    two.maker().mkdir("d").unwrap();
+    for changer in [&two.b, &two.a] {
+        for is_open in [false, true] {
+            stir(two);
+            two.a.put("d/next", b"next").unwrap();
+            let file = two.a.open("d/f", O_CREAT | O_EXCL | O_WRONLY).unwrap();
+            two.a.write(file, b"the first").unwrap();
+            if !is_open {
+                two.a.close(file).unwrap();
+            }
+            changer.rename("d/f", "d/g").unwrap();
+            if is_open {
+                // The answer brings a new lease on the file.
+                two.a.write(file, b"!").and(two.a.close(file)).unwrap();
+            }
+            two.a.sees(Err(Errno::NOENT), |a| a.size("d/f"));
+            changer.rename("d/next", "d/g").unwrap();
+            two.a.sees((Err(Errno::NOENT), Ok(4)), |a| (a.size("d/next"), a.size("d/g")));
+            two.a.unlink("d/g").unwrap();
+        }
+    }
+}
+
 /// The file is opened without a message, so nothing but what is known of the directory keeps the user out. He tries once: trying
 /// again and again would have the home asked anyway.
 fn a_busy_directory_is_closed_at_once(two: &Two<'_>) {
@@ -96,12 +122,28 @@ fn a_busy_directory_is_closed_at_once(two: &Two<'_>) {
     user.as_root();
 }
 
+fn a_busy_directory_is_not_found_where_it_was(two: &Two<'_>) {
+    for mover in [&two.b, &two.a] {
+        two.maker().mkdir("d").unwrap();
+        stir(two);
+        two.a.put("d/f", b"").unwrap();
+        mover.rename("d", "e").unwrap();
+        two.a.sees(Err(Errno::NOENT), |a| a.size("d/f"));
+        assert_eq!(two.a.put("d/g", b""), Err(Errno::NOENT));
+        two.a.shell("rm -r e");
+    }
+}
+
 fn a_busy_directory_tells_its_own_attributes_exactly(two: &Two<'_>) {
     two.maker().mkdir("d").unwrap();
     two.given("d/f", b"");
     let look = |actor: &Actor| actor.shell("stat -c '%h %y' d");
     for number in 0..4 {
         stir(two);
+        // After a change of his own its permissions are good for longer.
+        if number % 2 == 1 {
+            two.a.put(&format!("d/own{number}"), b"").unwrap();
+        }
         two.b.mkdir(&format!("d/{number}")).unwrap();
         two.a.get("d/f").unwrap();
         two.a.sees(look(&two.b), look);

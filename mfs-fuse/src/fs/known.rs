@@ -1,5 +1,5 @@
 //! What is answered from memory, on the thread that read the request: nothing here sends a message, and only
-//! `known_permissions` looks at the asker in `/proc`, unless he has missed a file. `None` means that the request takes the usual way.
+//! what is not leased has the asker looked at in `/proc`, unless he has missed a file. `None` means that the request takes the usual way.
 //!
 //! Whether the asker may look, the kernel has decided before it asks, by the attributes and access control
 //! lists that were answered to it in the same system call.
@@ -96,11 +96,14 @@ impl MountedFs {
         };
         let parent_there = Reached { home, file: &file };
         // Attributes that are not remembered are not lent. Asked for them, the home would take back what is kept back there.
-        let before =
-            |ino| self.attr_before((node, ino)).or_else(|| self.attr_lingering(asker, (node, ino)));
+        let cache = self.cache.node(node);
+        let before = |ino| {
+            self.attr_before((node, ino))
+                .or_else(|| self.attr_lingering(asker, (node, ino)))
+                .or_else(|| cache.attr_to_find(since_boot(), ino))
+        };
         let look =
             |cache: &NodeCache, now| cache.entry_or(now, asker.uid, (parent_there, name), before);
-        let cache = self.cache.node(node);
         let found = counted(Ask::Lookup, &cache, look)?;
         if matches!(subject, Subject::NodeRoot(_)) {
             self.note_point(node, name, &found);
@@ -251,8 +254,10 @@ impl MountedFs {
     /// [`Self::known_attr`] of a directory, for a kernel that only checks whether the asker may use names in it.
     pub(super) fn known_permissions(&self, asker: Asker, ino: InodeNo) -> Option<(Attr, Duration)> {
         let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
-        let attr = self.cache.node(node).attr_to_check(since_boot(), home)?;
-        asker.only_uses_names().then_some((Attr { ino, ..attr }, Duration::ZERO))
+        let (cache, now) = (self.cache.node(node), since_boot());
+        let (attr, may_pass) = cache.attr_to_check(now, home)?;
+        let only_checks = asker.only_uses_names() || may_pass && asker.is_checked();
+        only_checks.then_some((Attr { ino, ..attr }, Duration::ZERO))
     }
 
     /// [`Self::readlink`] of what is remembered.

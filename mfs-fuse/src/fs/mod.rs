@@ -383,7 +383,7 @@ impl MountedFs {
     /// Begins a change of a file's attributes and data by this mount.
     fn change(&self, node: NodeId, home: InodeNo) -> Changing {
         let touched = Leases::ATTRIBUTES | Leases::HANDLE | Leases::PLACE;
-        let own = Changing::begin(self.cache.node(node), &[(home, touched)]);
+        let own = Changing::begin_in_place(self.cache.node(node), (home, touched));
         own.of_data(&self.cache.behind, (node, home))
     }
 

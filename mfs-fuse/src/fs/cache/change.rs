@@ -16,6 +16,7 @@ use super::deferred::KeptNames;
 use super::directory::Name;
 use super::memory::Memory;
 use super::node::{NodeCache, Reached};
+use super::permissions::Permissions;
 use super::{Key, WriteBehind};
 
 const ALL: Leases = Leases::ATTRIBUTES.union(Leases::DIRECTORY).union(Leases::HANDLE);
@@ -31,6 +32,8 @@ pub struct Changing {
     own: Option<OwnChange>,
     /// The directories whose names it changes, and by which ids they were reached.
     reached: Vec<(InodeNo, FileId)>,
+    /// The file that it changes without touching any name of it.
+    in_place: Option<InodeNo>,
     /// The files that it touches and that its request names by their names alone.
     known: Vec<(FileId, InodeNo)>,
     /// The file whose data it may change, beside what is written behind.
@@ -45,7 +48,15 @@ impl Changing {
     pub fn begin(node: Arc<NodeCache>, touches: &[Touch]) -> Self {
         let own = (!touches.is_empty()).then(|| node.begin_change(touches));
         let touches = touches.to_vec();
-        Self { node, touches, own, reached: Vec::new(), known: Vec::new(), data: None }
+        let (reached, known) = (Vec::new(), Vec::new());
+        Self { node, touches, own, reached, in_place: None, known, data: None }
+    }
+
+    /// Begins a change of the data or the attributes of a file, which keeps its names.
+    pub fn begin_in_place(node: Arc<NodeCache>, touch: Touch) -> Self {
+        let mut change = Self::begin(node, &[touch]);
+        change.in_place = Some(touch.0);
+        change
     }
 
     /// Begins the removal, or with `made` the making, of a name: its directory changes, and what it names.
@@ -154,16 +165,21 @@ impl Changing {
             let kept = KeptNames::new(&entry.file, now);
             self.node.with(|inner| inner.kept_names.insert(entry.attr.ino, kept));
         }
+        let reached = self.reached.first().map(|(_, file)| file.clone());
         self.finish(now, answer, Leases::DIRECTORY, &grants, |memory, ended| {
-            if !ended.granted[0].is_empty() {
-                memory.set_attr(&entry.attr);
-            }
             let kept = has_kept_names(ended, parent);
             if kept {
                 memory.change_name(parent, name, Name::Unknown);
             }
             if kept || !ended.granted[1].is_empty() {
                 memory.set_name(parent, name, Some(entry));
+            }
+            if !ended.granted[0].is_empty() {
+                memory.set_attr(&entry.attr);
+                // Where others make names too, this is all that the name rests on.
+                if let Some(reached) = &reached {
+                    memory.set_lasting(parent, reached, &[(name, entry)]);
+                }
             }
             if !ended.granted[2].is_empty() {
                 memory.reach(entry.attr.ino, &entry.file);
@@ -206,6 +222,11 @@ impl Changing {
         if answer.result.is_err() {
             return self.end_refused(now, answer);
         }
+        // The home tells the attributes of what has the new name now.
+        let arrived = self.known.iter().find_map(|(file, ino)| {
+            let attr = answer.changed.iter().find(|attr| attr.ino == *ino)?;
+            Some((self.reached.last()?.1.clone(), Entry { file: file.clone(), attr: attr.clone() }))
+        });
         self.finish(now, answer, Leases::DIRECTORY, &[], |memory, ended| {
             let kept = |parent| has_kept_names(ended, parent);
             let name = |memory: &mut Memory, (parent, name): (InodeNo, &FileName)| {
@@ -225,6 +246,9 @@ impl Changing {
             }
             if kept(to.0) {
                 memory.change_name(to.0, to.1, moved);
+            }
+            if let Some((reached, entry)) = &arrived {
+                memory.set_lasting(to.0, reached, &[(to.1, entry)]);
             }
         });
     }
@@ -292,9 +316,11 @@ impl Changing {
             let all = if inner.is_off() { &[] } else { &all[..] };
             let mut ended = inner.holder.end_change(now, own, corrects, all);
             ended.granted.iter_mut().for_each(|granted| *granted -= Leases::PLACE);
-            // A directory keeps its name when names in it change. A recall meanwhile has ended its tenure already.
-            let tenure = |(ino, _): &(InodeNo, _)| Some((*ino, inner.memory.tenure(*ino)?));
-            let tenures: SmallVec<[_; 2]> = self.reached.iter().filter_map(tenure).collect();
+            // A directory keeps its name when names in it change, and a file when it is written. A recall meanwhile has ended
+            // the tenure already.
+            let named = self.reached.iter().map(|(ino, _)| *ino).chain(self.in_place);
+            let tenure = |ino| Some((ino, inner.memory.tenure(ino)?));
+            let tenures: SmallVec<[_; 2]> = named.filter_map(tenure).collect();
             for (ino, leases) in touches {
                 let kept = ended.kept.iter().filter(|(kept, _)| *kept == ino);
                 let kept = kept.fold(Leases::empty(), |all, (_, leases)| all | *leases);
@@ -308,8 +334,8 @@ impl Changing {
                 if inner.holder.holds(now, *ino, Leases::DIRECTORY) {
                     inner.memory.reach(*ino, file);
                 }
+                inner.memory.permissions(*ino).into_iter().for_each(Permissions::renew);
             }
-            correct(&mut inner.memory, &ended);
             for (attr, granted) in answer.changed.iter().zip(&ended.granted[grants.len()..]) {
                 if !granted.is_empty() {
                     inner.memory.set_attr(attr);
@@ -322,6 +348,7 @@ impl Changing {
                     inner.memory.set_attr(attr);
                 }
             }
+            correct(&mut inner.memory, &ended);
             tenures.into_iter().for_each(|(ino, tenure)| inner.memory.resume(ino, tenure));
         });
     }
@@ -358,8 +385,37 @@ impl Drop for Changing {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{NOW, answer, begin, entry, node_with};
+    use mfs::wire::features;
+
+    use super::super::tests::{NOW, answer, at, begin, entry, found, name, node_with};
     use super::*;
+
+    #[test]
+    fn a_name_that_was_made_beside_others_outlasts_own_writes_and_nothing_else() {
+        let made = entry(2, 0);
+        let touch = (made.attr.ino, Leases::ATTRIBUTES);
+        let in_place: fn(_, _) -> _ = Changing::begin_in_place;
+        let unnaming: fn(_, Touch) -> _ = |node, (file, _)| Changing::begin_unnaming(node, file);
+        for (change, is_recalled, nlink, expected) in [
+            (in_place, false, 1, Some(Ok(2))),
+            (in_place, true, 1, None),
+            (in_place, false, 2, None),
+            (unnaming, false, 1, None),
+        ] {
+            let node = node_with(features::UNDEFERRED);
+            let making = Changing::begin_name(Arc::clone(&node), at(1), &name("f"));
+            making.end_made(NOW, at(1).home, &name("f"), &answer(Ok(made.clone()), touch.1));
+            assert_eq!(found(&node, "f"), Some(Ok(2)));
+            let change = change(Arc::clone(&node), touch);
+            if is_recalled {
+                node.recall(NOW, &[touch]);
+            }
+            let after = Attr { nlink, ..made.attr.clone() };
+            change.end_attr(NOW, &answer(Ok(after.clone()), touch.1));
+            node.note_changed(NOW, node.stamp(), &after);
+            assert_eq!(found(&node, "f"), expected, "{is_recalled} {nlink}");
+        }
+    }
 
     #[test]
     fn what_overtakes_a_change_that_began_without_a_connection_is_not_remembered() {

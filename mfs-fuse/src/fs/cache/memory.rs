@@ -276,6 +276,7 @@ impl Memory {
         let file = self.make(attr.ino);
         file.tenure = file.tenure.or(new);
         file.attr = Some(attr.clone());
+        file.permissions.iter_mut().for_each(|permissions| permissions.note_leased());
         self.weigh(attr.ino);
     }
 
@@ -292,12 +293,16 @@ impl Memory {
     /// That goes on, if an own change which has ended it has brought them anew.
     pub(super) fn resume(&mut self, ino: InodeNo, tenure: Tenure) {
         if let Some(file) = self.files.get_mut(&ino) {
-            file.tenure = file.tenure.and(Some(tenure));
+            let goes_on = file.attr.as_ref().is_some_and(has_one_name);
+            file.tenure = goes_on.then_some(tenure).or(file.tenure);
         }
     }
 
     pub(super) fn set_permissions(&mut self, attr: &Attr) {
-        self.make(attr.ino).permissions = Some(Box::new(Permissions::new(attr)));
+        match &mut self.make(attr.ino).permissions {
+            Some(known) => known.note_refused(attr),
+            none => *none = Some(Box::new(Permissions::new(attr))),
+        }
         self.weigh(attr.ino);
     }
 
@@ -372,11 +377,9 @@ impl Memory {
         file: &FileId,
         names: &[(&FileName, &Entry)],
     ) {
-        // An overlay may part one name of a file from the others, and then speaks of another file.
-        let is_alone = |attr: &Attr| attr.nlink == 1 || attr.kind == FileKind::Directory;
         let mut names = names
             .iter()
-            .filter(|(_, entry)| entry.attr.owns_name && is_alone(&entry.attr))
+            .filter(|(_, entry)| entry.attr.owns_name && has_one_name(&entry.attr))
             .peekable();
         if names.peek().is_some() && self.version(directory).is_none() {
             self.reach(directory, file);
@@ -510,6 +513,11 @@ impl Remembered {
             + self.permissions.as_deref().map_or(0, size_of_val)
             + self.proofs.weight()
     }
+}
+
+/// No others last: an overlay may part one name of a file from the rest, and then speaks of another file.
+fn has_one_name(attr: &Attr) -> bool {
+    attr.nlink == 1 || attr.kind == FileKind::Directory
 }
 
 /// Puts a file at the end of a queue of files. What was forgotten leaves its place behind, for a while.

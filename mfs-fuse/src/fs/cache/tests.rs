@@ -31,11 +31,11 @@ fn place(number: u64, is_second: bool) -> Reached<'static> {
     Reached { home: ino(number), file: &PLACES[usize::from(is_second)] }
 }
 
-fn at(number: u64) -> Reached<'static> {
+pub(super) fn at(number: u64) -> Reached<'static> {
     place(number, false)
 }
 
-fn name(text: &str) -> FileName {
+pub(super) fn name(text: &str) -> FileName {
     FileName::parse(text.as_bytes().to_vec()).expect("a name")
 }
 
@@ -109,7 +109,7 @@ fn look_up(node: &NodeCache, text: &str, result: Result<Entry, Errno>) {
     node.note_lookup(NOW, stamp, at(1), &name(text), &answer(result, BOTH));
 }
 
-fn found(node: &NodeCache, text: &str) -> Option<Result<u64, Errno>> {
+pub(super) fn found(node: &NodeCache, text: &str) -> Option<Result<u64, Errno>> {
     let found = node.entry(NOW, USER, at(1), &name(text))?;
     Some(found.map(|entry| entry.attr.ino.get()))
 }

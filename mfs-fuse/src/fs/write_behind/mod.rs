@@ -415,7 +415,7 @@ impl File {
 
 impl Batch {
     fn begin(now: Duration, key: Key, handle: &Arc<Handle>, cache: &Arc<NodeCache>) -> Self {
-        let touched = [(key.1, Leases::ATTRIBUTES | Leases::HANDLE)];
+        let touched = (key.1, Leases::ATTRIBUTES | Leases::HANDLE);
         Self {
             handle: Arc::clone(handle),
             parts: Parts::default(),
@@ -425,7 +425,7 @@ impl Batch {
             set: SetAttr::default(),
             is_awaited: false,
             returning: None,
-            own: Changing::begin(Arc::clone(cache), &touched),
+            own: Changing::begin_in_place(Arc::clone(cache), touched),
         }
     }
 }
