@@ -200,6 +200,13 @@ impl Holder {
         self.holds(now, ino, leases) && self.grantable(now, stamp, (ino, leases)) == leases
     }
 
+    /// Whether this was neither taken away since `stamp` nor is being changed, be it held or not.
+    pub fn is_undisturbed(&self, now: Duration, stamp: Stamp, touch: Touch) -> bool {
+        // Nothing is grantable without a session.
+        let is_quiet = stamp == self.stamp() && !self.is_changing(touch);
+        is_quiet || self.grantable(now, stamp, touch) == touch.1
+    }
+
     /// Whether anything is held, so that the term is worth extending.
     pub fn is_holding(&self) -> bool {
         !self.held.is_empty()

@@ -189,7 +189,13 @@ impl Asker {
         self.tid != 0 && self.waits_in().is_some_and(|line| names_a_path(&line))
     }
 
-    /// Whether it is known not to have: ESTALE would go to its program.
+    /// That call with its arguments, unless the thread works for io_uring(7).
+    pub(super) fn call_by_path(self) -> Option<String> {
+        let line = (self.tid != 0).then(|| self.waits_in())?;
+        line.filter(|line| names_a_path(line) && !is_of_worker(line))
+    }
+
+    /// Whether it is known not to be in such a call: ESTALE would go to its program.
     pub fn goes_by_descriptor(self) -> bool {
         self.own_call().is_some_and(|call| call != libc::SYS_io_uring_enter) && !self.goes_by_path()
     }

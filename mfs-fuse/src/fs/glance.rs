@@ -76,7 +76,8 @@ impl MountedFs {
         let known = known
             .or_else(|| self.seen_attr(ino))
             .or_else(|| self.attr_meanwhile(asker, ino))
-            .or_else(|| self.known_permissions(asker, ino))?;
+            .or_else(|| self.known_permissions(asker, ino))
+            .or_else(|| self.attr_of_call(asker, ino))?;
         self.cares_since(asker, ino, Use::Attributes); // as in `unless_doubtful`
         Some(known)
     }

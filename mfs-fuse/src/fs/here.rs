@@ -281,7 +281,7 @@ impl MountedFs {
         let cache = self.cache.node(open.node);
         let is_known = || cache.attr_if_held(since_boot(), open.home).is_some();
         let is_remote = matches!(open.backing, Backing::Remote(_));
-        is_remote && open.is_at_home() && cache.is_granting() && !is_known()
+        is_remote && !open.was_unleased && open.is_at_home() && cache.is_granting() && !is_known()
     }
 
     /// The home learns of all opens of a file that it does not know, before this mount changes who may open it.

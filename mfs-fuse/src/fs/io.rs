@@ -151,6 +151,9 @@ impl MountedFs {
         open.writes_behind = matches!(open.backing, Backing::Remote(_))
             && access.writes()
             && !at_home.intersects(OpenFlags::AT_ONCE);
+        open.was_unleased = access == Access::Read
+            && matches!(open.backing, Backing::Remote(_))
+            && self.cache.node(node).is_unleased(since_boot(), home);
         let is_plain = access == Access::Read && (flags - OpenFlags::NONBLOCK).is_empty();
         open.unleased_reads =
             (is_plain && matches!(open.backing, Backing::Remote(_))).then(Default::default);

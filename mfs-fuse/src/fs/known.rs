@@ -274,7 +274,9 @@ impl MountedFs {
         ino: InodeNo,
         name: &XattrName,
     ) -> Option<Result<Bytes, Errno>> {
-        self.unless_doubtful((asker, ino), Use::Xattr, || self.remembered_xattr(asker, ino, name))
+        let of_call = || self.acl_of_call(asker, ino, name);
+        let known = || self.remembered_xattr(asker, ino, name).or_else(of_call);
+        self.unless_doubtful((asker, ino), Use::Xattr, known)
     }
 
     fn remembered_xattr(

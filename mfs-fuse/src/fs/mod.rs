@@ -76,6 +76,7 @@ pub mod restored;
 mod returns;
 mod rights;
 mod root;
+mod same_call;
 pub mod selection;
 mod server_locks;
 mod share;
@@ -117,6 +118,7 @@ pub use self::moved::NameCache;
 use self::preloads::Preloads;
 use self::priming::Priming;
 pub use self::priming::PrimingPage;
+use self::same_call::SameCall;
 pub use self::writing::WriteWay;
 
 use self::accesses::Accesses;
@@ -186,6 +188,7 @@ pub struct MountedFs {
     unfinished: Unfinished,
     moves: Moves,
     last_found: LastFound,
+    same_call: SameCall,
     points: Points,
     bound: Bound,
     /// Who knows which processes are being restored.
@@ -286,6 +289,7 @@ impl MountedFs {
             unfinished: Unfinished::default(),
             moves: Moves::default(),
             last_found: LastFound::default(),
+            same_call: SameCall::default(),
             points: Points::default(),
             bound: Bound::default(),
             restored: Restored::default(),

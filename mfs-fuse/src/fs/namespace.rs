@@ -77,8 +77,15 @@ impl MountedFs {
         {
             return Err(errno);
         }
+        let (stamp, is_remote) =
+            (self.cache.node(node).stamp(), matches!(place.backing, Backing::Remote(_)));
         let entry = self.ask_where(request, place, (parent, &name)).await?;
-        Ok(self.give_found(request.asker, (parent, &name), node, entry))
+        let asked = ((node, entry.attr.ino), stamp);
+        let (attr, believed) = self.give_found(request.asker, (parent, &name), node, entry);
+        if is_remote && believed == Believed::NOTHING && !self.has_missed(request.asker) {
+            self.is_found_unleased(request.asker, asked, &attr);
+        }
+        Ok((attr, believed))
     }
 
     /// Takes home what is kept back of the file of a name, for which its home would recall the lease to answer a lookup. Whether

@@ -64,6 +64,8 @@ pub struct OpenFile {
     pub job: UserJob,
     /// Whether what is written through it may be kept back.
     pub writes_behind: bool,
+    /// It was opened for reading alone, and nothing of it was leased: to ask for its attributes would hardly bring a lease.
+    pub was_unleased: bool,
     /// How often it was read without a lease, if it is such that it could have one.
     pub unleased_reads: Option<AtomicU32>,
     /// Held while the mount has the file open itself, to read beside a mapping of this.
@@ -190,6 +192,7 @@ impl OpenFile {
             syncs: false,
             asks_for_sync: None,
             writes_behind: false,
+            was_unleased: false,
             unleased_reads: None,
             beside: tokio::sync::Mutex::default(),
             flocks_at_home: AtomicBool::new(false),

@@ -202,6 +202,11 @@ impl NodeCache {
         self.inner.lock().holder.has_kept(now, stamp, ino, Leases::ATTRIBUTES)
     }
 
+    /// Whether they were neither asked back nor changed by this mount since then, be they leased or not.
+    pub fn is_undisturbed(&self, now: Duration, stamp: Stamp, ino: InodeNo) -> bool {
+        self.inner.lock().holder.is_undisturbed(now, stamp, (ino, Leases::ATTRIBUTES))
+    }
+
     /// Whether what has come of a directory so far is remembered still, and nobody has changed it.
     pub fn has_still(&self, directory: InodeNo, so_far: &Collecting) -> bool {
         self.inner.lock().memory.version(directory) == Some(so_far.version)

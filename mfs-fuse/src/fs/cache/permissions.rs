@@ -78,6 +78,11 @@ impl NodeCache {
         self.known(now, (ino, Leases::PLACE), |memory| Some(memory.permissions(ino)?.attr.clone()))
     }
 
+    /// Whether neither the attributes of a file are leased nor its permissions.
+    pub(in crate::fs) fn is_unleased(&self, now: Duration, ino: InodeNo) -> bool {
+        self.attr_if_held(now, ino).or_else(|| self.attr_to_find(now, ino)).is_none()
+    }
+
     /// Whether such a directory is known to have no access control lists.
     pub(in crate::fs) fn lacks_acls(&self, now: Duration, ino: InodeNo) -> bool {
         self.known(now, (ino, Leases::PLACE), |memory| {
