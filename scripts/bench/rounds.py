@@ -23,6 +23,8 @@ from stage import MOUNT_AGAIN
 FILES_BEFORE = {"huge": 400_000, "listed": 80_000, "busy": 1000}
 # File systems that it finds mounted there.
 MOUNTS_BEFORE = {"mounts": 1000}
+# Groups whose directory is an overlay without file handles.
+STACKED = {"unleased"}
 # Groups for which the home keeps times of access as most do (relatime), and before each round no file was read for long.
 UNREAD = {"unread", "afterwards"}
 # Programs that a group runs and a machine may lack; the packages of Debian have the same names.
@@ -480,6 +482,37 @@ def busy(directory, _inputs):
             time.sleep(0.02)
             changes.append(growth.each(lambda change: change(".own"), [os.mknod, os.unlink]))
         yield "make or remove a file every 20 ms, another runs ls -l", sum(changes) / len(changes)
+
+
+def together(directory, _inputs):
+    """Small files in a directory in which another mount makes a name before each. Its time is not counted."""
+    top = tempfile.mkdtemp(dir=directory)
+    make = lambda path: Path(path).write_bytes(bytes(4096))
+    steps = {"write a file": make, "write one, after a pause": make, "write one and rename it": lambda path: (make(path), os.rename(path, f"{path}.done")),
+        "write, read and remove one": lambda path: (make(path), Path(path).read_bytes(), os.unlink(path)),
+        "write one unless it is there": lambda path: os.path.exists(path) or make(path), "mkdir and rmdir": lambda path: (os.mkdir(path), os.rmdir(path))}
+    with other_mount(top) as there:
+        for kind, (row, step) in enumerate(steps.items()):
+            taken = []
+            for number in range(60):
+                os.mknod(f"{there}/other-{kind}-{number}")
+                time.sleep(0.02 if "pause" in row else 0)
+                taken.append(growth.each(step, [f"{top}/{kind}-{number}"]))
+            yield row, sum(taken) / len(taken)
+    run(["rm", "-r", top])
+
+
+def unleased(directory, inputs):
+    """A file system of which nothing is remembered, as ZFS, and a user who does not own what is there."""
+    top = f"{directory}/group/user/project"
+    if not os.path.exists(top):
+        os.makedirs(top)
+        run(f"{inputs}/loops create {top} 100 4096 1 60")
+    loop = lambda operation: each(f"setpriv --reuid 1000 --regid 1000 --clear-groups {inputs}/loops {operation} {top} 100 4096 1 60")
+    yield "stat a file, five names deep", loop("stat")
+    yield "read it", loop("read")
+    yield "the same stat by the owner", each(f"{inputs}/loops stat {top} 100 4096 1 60")
+    yield "ls -l of 100 files, by the owner", timed(f"cd {top} && ls -l >/dev/null")
 
 
 def chores(directory, inputs):
@@ -1131,7 +1164,7 @@ GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "man
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,
-    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks, "rewrites": rewrites, "directories": directories, "finds": finds}
+    "buckets": buckets, "many-buckets": many_buckets, "office": office, "flocks": flocks, "rewrites": rewrites, "directories": directories, "finds": finds, "together": together, "unleased": unleased}
 
 if __name__ == "__main__":
     group, place, where = sys.argv[1:]
