@@ -180,9 +180,7 @@ impl MountedFs {
         if fh.is_none() {
             self.find_to_check(request, ino, Use::Attributes).await?;
         }
-        let is_remote = fh.is_none() && !self.is_used_directly(ino);
-        let file = is_remote.then(|| self.home_of(ino)).flatten();
-        let asked = file.map(|key| (key, self.cache.node(key.0).stamp()));
+        let asked = fh.is_none().then(|| self.about_to_ask(ino)).flatten();
         let attr = match self.getattr_after(request, ino, fh, fh.is_none()).await {
             Err(Errno::Stale) => return self.attr_to_link(request.asker, ino).ok_or(Errno::Stale),
             attr => attr?,

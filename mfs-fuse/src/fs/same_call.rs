@@ -21,6 +21,7 @@ use mfs::types::{Attr, Errno, FileKind, InodeNo, XattrName, Xattrs};
 
 use super::MountedFs;
 use super::by_thread::ByThread;
+use super::inode_map::Subject;
 use super::pages::Key;
 use super::process::Asker;
 
@@ -99,7 +100,13 @@ impl MountedFs {
         }
     }
 
-    /// The same of a GETATTR that has come without an open.
+    /// To be taken before the attributes of a file are asked for. Of a node's root those are told that were seen last.
+    pub(super) fn about_to_ask(&self, ino: InodeNo) -> Option<Asked> {
+        let Subject::File { node, home, .. } = self.inodes.find(ino)? else { return None };
+        (!self.is_used_directly(ino)).then(|| ((node, home), self.cache.node(node).stamp()))
+    }
+
+    /// A thread is about to be answered a GETATTR that has come without an open.
     pub(super) fn is_told_attr(&self, asker: Asker, asked @ ((node, home), _): Asked, attr: &Attr) {
         if !self.cache.node(node).is_unleased(since_boot(), home) {
             return;
