@@ -82,10 +82,10 @@ impl Export {
     }
 }
 
-/// Whether a file is known to have no attribute of this name.
+/// Whether a file is known to have no attribute of this name. Not where there are no POSIX lists: one of another kind may refuse a user.
 pub(super) fn lacks(file: BorrowedFd<'_>, name: &[u8]) -> bool {
     let length = rustix::fs::getxattr(proc_path(file), name, &mut [0_u8; 0]);
-    length.is_err_and(|errno| as_told(name, errno.into()) == Errno::NoData)
+    length == Err(rustix::io::Errno::NODATA)
 }
 
 /// Where a file system has no access control lists, its files lack one. A mount's kernel would end each call of anybody but the owner
