@@ -67,9 +67,9 @@ for n in range(1, 40):
         os.truncate(at_home, n); assert look(name) == n
     for mode in [0o755, 0o700, 0o755]:
         os.chmod('/data/stacked/a', mode); assert may_read() == (mode == 0o755), n
-    for name in [b'../stacked', b'.', b'.']:
-        os.utime('/data/stacked', (0, n + len(name))); look(name)
-        assert struct.unpack_from('q', said, 88)[0] == n + len(name)
+    for time, name in enumerate([b'../stacked', b'.', b'.'], 3 * n):
+        os.utime('/data/stacked', (0, time)); look(name)
+        assert struct.unpack_from('q', said, 88)[0] == time
     for bits in [0, 4]:
         os.setxattr('/data/stacked/a/b/f', 'system.posix_acl_access', acl(bits)); assert may_read() == (bits == 4), n"#;
     let cluster = filled();
