@@ -1070,6 +1070,50 @@ def twice(directory, _inputs):
         yield f"write {4 * count:,} KiB to a NamedTemporaryFile by its name", growth.each(save, range(3 + 200 // count))
 
 
+def history(place):
+    """A repository of 2,000 commits, each of which adds a line to one of 50 files."""
+    dice, stream = random.Random(0), []
+    texts = [dice.randbytes(2000).hex("\n", 20) for _ in range(50)]
+    for n in range(2000):
+        texts[n % 50] += f"\n{n}"
+        stream.append(f"commit refs/heads/main\ncommitter a <a@b> {n} +0000\ndata 0\nM 644 inline {n % 50}\ndata {len(texts[n % 50])}\n{texts[n % 50]}\n")
+    run(["git", "init", "-q", "--bare", "-b", "main", place])
+    subprocess.run(["git", "-C", place, "fast-import", "--quiet"], input="".join(stream), text=True, check=True)
+    run(["git", "-C", place, "repack", "-adfq"])
+
+
+def fetches(directory, _inputs):
+    """A file that is read by its name while who has written it holds it open."""
+    origin, place = f"{tempfile.gettempdir()}/history.git", tempfile.mkdtemp(dir=directory)
+    if not os.path.exists(origin):
+        history(origin)
+    yield "git clone --bare of 2,000 commits, as from a server", timed(["git", "clone", "-q", "--bare", f"file://{origin}", place])
+    shutil.rmtree(place)
+    for count in (1, 1000):
+        def load(_number):
+            with tempfile.NamedTemporaryFile(dir=directory, buffering=0) as held:
+                held.write(bytes(4096 * count))
+                with open(held.name, "rb", buffering=0) as file:
+                    while file.read(4096):
+                        pass
+        yield f"write {4 * count:,} KiB to a NamedTemporaryFile, read it by its name", growth.each(load, range(3 + 200 // count))
+
+
+def pools(directory, _inputs):
+    """Connections of one process to one sqlite database, which are used in turns."""
+    for journal in ("delete", "wal"):
+        place = tempfile.mkdtemp(dir=directory)
+        pool = [sqlite3.connect(f"{place}/db", isolation_level=None)]
+        pool[0].execute(f"pragma journal_mode = {journal}")
+        pool[0].execute("create table t as with recursive n(n) as (select 1 union all select n + 1 from n limit 5000) select n, zeroblob(500) from n")
+        pool += [sqlite3.connect(f"{place}/db", isolation_level=None) for _ in range(3)]
+        for row, statement, count in [("a query", "select * from t where rowid = ?", 600), ("an update", "update t set n = -n where rowid = ?", 100)]:
+            yield f"sqlite, 4 connections, journal {journal}: {row}", growth.each(lambda n: pool[n % 4].execute(statement, [n * 7919 % 5000 + 1]).fetchall(), range(count))
+        for connection in pool:
+            connection.close()
+        shutil.rmtree(place)
+
+
 def flocks(directory, _inputs):
     """Files that are locked as soon as they are open, as those of HDF5 and lock files are."""
     def use(name, mode, how, act):
@@ -1160,7 +1204,7 @@ def mounts(directory, _inputs):
 GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered, "watched": watched,
-    "steps": steps, "around": around, "repeats": repeats, "queries": queries, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice,
+    "steps": steps, "around": around, "repeats": repeats, "queries": queries, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice, "fetches": fetches, "pools": pools,
     "user": user, "calls": calls, "orders": orders, "pictures": pictures, "copies": copies, "trees": trees, "paced": paced, "starts": starts, "written": written,
     "replaced": replaced, "renames": renames, "in-place": in_place, "clears": clears, "unpacks": unpacks, "streams": streams, "quiet": quiet, "saves": saves,
     "samples": samples, "spread": spread, "widespread": widespread, "updates": updates, "few-updates": few_updates,

@@ -4,7 +4,7 @@
 //! second time, or a program that made its file read-only while writing it would lose it with every
 //! restart of mfsd. But who has had it must be shown, and not said. So each open is answered with a MAC
 //! over all that was decided, by the key that seals file ids. It says nothing new about other files,
-//! other ways of opening, other callers or other peers.
+//! wider ways of opening, other callers or other peers.
 
 use aws_lc_rs::constant_time;
 use bytes::Bytes;
@@ -53,10 +53,15 @@ impl Admission<'_> {
     }
 
     /// Whether this is the proof of it. An open that would truncate again is none that was there before.
+    /// Who was let read and write may read.
     pub(super) fn is_proven_by(&self, proof: &OpenProof, seal: &Seal) -> bool {
-        let expected = seal.certify(&self.statement());
-        let equal = constant_time::verify_slices_are_equal(&expected, proof.as_bytes());
-        !self.flags.intersects(OpenFlags::DONE_AT_FIRST) && equal.is_ok()
+        let is_of = |access| {
+            let expected = seal.certify(&Self { access, ..*self }.statement());
+            constant_time::verify_slices_are_equal(&expected, proof.as_bytes()).is_ok()
+        };
+        let only_reads = self.access == Access::Read && self.flags.is_empty();
+        !self.flags.intersects(OpenFlags::DONE_AT_FIRST)
+            && (is_of(self.access) || (only_reads && is_of(Access::ReadWrite)))
     }
 
     /// All fields but the last have one length, so that no two admissions have one statement.
@@ -112,6 +117,21 @@ mod tests {
         assert!(again.is_proven_by(&proof, &seal(1)));
         assert!(!again.is_proven_by(&proof, &seal(2)));
         assert!(!first.is_proven_by(&proof, &seal(1)), "nothing is truncated a second time");
+    }
+
+    #[test]
+    fn reading_is_proven_by_reading_and_writing_without_flags() {
+        let (file, plain) = (file(b"f"), OpenFlags::empty());
+        for (had, wanted, flags, expected) in [
+            (Access::ReadWrite, Access::Read, plain, true),
+            (Access::ReadWrite, Access::Read, OpenFlags::EXECUTE, false),
+            (Access::ReadWrite, Access::Write, plain, false),
+            (Access::Write, Access::Read, plain, false),
+        ] {
+            let first = Admission { file: &file, access: had, flags, uid: 7, holder: None };
+            let (again, proof) = (Admission { access: wanted, ..first }, first.prove(&seal(1)));
+            assert_eq!(again.is_proven_by(&proof.unwrap(), &seal(1)), expected, "{again:?}");
+        }
     }
 
     #[test]

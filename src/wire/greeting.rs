@@ -168,6 +168,8 @@ pub mod features {
     pub const TREES: u64 = 1 << 25;
     /// The server sets the size of a file with a write of what was kept back.
     pub const CUTS: u64 = 1 << 26;
+    /// The server takes the proof of an open for reading and writing for one for reading.
+    pub const NARROWS: u64 = 1 << 27;
     /// All that go with leases, for a client that remembers whatever it may.
     pub const REMEMBERING: u64 = LEASES
         | LISTING_PARTS
@@ -189,7 +191,8 @@ pub mod features {
         | READS_AHEAD
         | PORTERS
         | TREES
-        | CUTS;
+        | CUTS
+        | NARROWS;
 }
 
 // === impl Versions ===

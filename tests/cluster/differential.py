@@ -143,6 +143,7 @@ THEMES = {
 # Those of "data" on one name, which is opened in many ways.
 THEMES["opens"] = (["unlink", "lstat", "fstat", "pread"], THEMES["data"][1] | {
     **{f"open {weight}": lambda p, q, n, s: hold(p[:-1] + "x", n, s, WRITING) for weight in range(3)},
+    "open to read": lambda p, q, n, s: hold(p[:-1] + "x", n, s, [os.O_RDONLY, os.O_RDWR]),
     "lock": lambda p, q, n, s: [fcntl.lockf(s[0], kind) for kind in (fcntl.LOCK_EX, fcntl.LOCK_UN) if n % 4 == 0],
 }, THEMES["data"][2] | {"end": lambda p, q, n, s: os.lseek(s[0], 0, os.SEEK_END)}, [1])
 

@@ -78,6 +78,10 @@ files = {}
 for name in (f'{fate}.{lock}.{change}' for fate in ('changed', 'same') for lock in ('flock', 'lockf') for change in changes):
     fd = files[name] = os.open(name, os.O_RDWR | os.O_CREAT)
     os.write(fd, b'0\\n'); os.fsync(fd); getattr(fcntl, name.split('.')[1])(fd, fcntl.LOCK_EX)
+# It counts on its lock also when it writes through another open.
+for name in ('changed.lockf.write.again', 'same.lockf.write.again'):
+    fd = os.open(name, os.O_RDWR | os.O_CREAT)
+    os.write(fd, b'0\\n'); os.fsync(fd); fcntl.lockf(fd, fcntl.LOCK_EX); files[name] = os.open(name, os.O_RDWR)
 print('begun', flush=True); input()
 for name, fd in files.items():
     try: changes[name.split('.')[2]](fd); print(0, end='')
@@ -91,7 +95,7 @@ for name in list(files)[:4]: getattr(fcntl, name.split('.')[1])(os.open(name, os
         );
         n2.heal();
     });
-    assert_eq!(said, "55550000");
+    assert_eq!(said, "5555000050");
     assert_eq!(n1.run("cd /data && cat changed.* | uniq"), "77");
 }
 

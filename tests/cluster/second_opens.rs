@@ -1,9 +1,13 @@
-//! A file that one user has open for writing several times, and not each time in the same way.
+//! A file that one user has open for writing, and opens again: in another way, or to read it.
 
-use mfs_tests::{Cluster, Setup};
+use std::time::Duration;
+
+use mfs_tests::{Cluster, Setup, eventually};
 
 use crate::images::with_devices;
 use crate::overtaking::restart;
+
+const LIMIT: Duration = Duration::from_secs(90);
 
 /// Holds a new file as mkstemp(3) does.
 const BEGIN: &str = "import errno, fcntl
@@ -95,9 +99,9 @@ fn what_may_be_a_failed_sync_is_told_once_through_each() {
     let cluster = Setup::nodes(2).up();
     cluster.node(2).run("mount -t tmpfs -o size=64k small /data");
     let program = "second = open('f', O_WRONLY | O_DSYNC)
-write(second, bytes(64 << 10))
-print(fails(write, second, b'x'), fails(pwrite, second, b'x', 0), fails(fsync, first))";
-    assert_eq!(run(&cluster, program), "ENOSPC None ENOSPC");
+write(second, bytes(64 << 10)); reader = open('f', O_RDONLY)
+print(fails(write, second, b'x'), fails(pwrite, second, b'x', 0), fails(fsync, first), fails(fsync, reader))";
+    assert_eq!(run(&cluster, program), "ENOSPC None ENOSPC ENOSPC");
 }
 
 #[test]
@@ -108,4 +112,145 @@ fn the_second_outlives_the_first_and_a_restart() {
 write(f, b'a'); pause(); write(f, b'b'); close(f)";
     run_paused(&cluster, program, || restart(n2));
     assert_eq!(n2.run("cat /data/*"), "ab");
+}
+
+/// As git index-pack does.
+#[test]
+fn a_reader_beside_the_writer_takes_few_messages() {
+    let cluster = Setup::nodes(2).up();
+    let sent = || cluster.node(1).sent("Read") + cluster.node(1).sent("Write");
+    for program in [
+        "data = urandom(1 << 20); write(first, data); f = open('f', O_RDONLY)
+for n in range(1000): at = n * 7919 % 1024 << 10; assert pread(f, 99, at) == data[at:at + 99]",
+        "f = open('f', O_RDONLY | O_NONBLOCK)
+for n in range(1000): write(first, b'%d' % n); assert read(f, 99) == b'%d' % n",
+    ] {
+        let before = sent();
+        run(&cluster, program);
+        assert!(sent() - before < 300, "{program}: {} for 1000", sent() - before);
+    }
+}
+
+#[test]
+fn a_reader_beside_the_writer_has_an_open_of_his_own() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(2).run("chmod 777 /data");
+    for program in [
+        "assert fails(write, f, b'x') == 'EBADF' and fails(ftruncate, f, 0) == 'EINVAL'",
+        "import mmap; assert mmap.mmap(f, 0, prot=mmap.PROT_READ)[:] == b'text'",
+        "write(first, b's'); assert lseek(f, 0, SEEK_END) == 5; ftruncate(first, 1); assert pread(f, 9, 0) == b't'",
+        "fcntl.flock(first, fcntl.LOCK_EX); assert fails(fcntl.flock, f, fcntl.LOCK_SH | fcntl.LOCK_NB) == 'EAGAIN'",
+        "setuid(1000); open('g', O_RDWR | O_CREAT, 0o200); assert fails(open, 'g', O_RDONLY) == 'EACCES'",
+        // All of them are told at once, and wait for the lock to be.
+        "fcntl.flock(first, fcntl.LOCK_EX); [open('f', O_RDONLY) for _ in range(200)]; ftruncate(first, 1)
+write(first, b's'); fsync(first); assert read(f, 9) == b't' + bytes(3) + b's'",
+        // Nobody writes it any more.
+        "pwrite(first, b'#!/bin/true', 0); fchmod(first, 0o755); close(first); assert system('./f') == 0",
+    ] {
+        run(&cluster, &format!("write(first, b'text'); f = open('f', O_RDONLY)\n{program}"));
+    }
+    assert_eq!(cluster.node(2).daemon_figures()["mfs_server_recalls_unanswered_total"], 0);
+}
+
+#[test]
+fn closing_the_reader_ends_the_locks_of_its_process() {
+    let cluster = Setup::nodes(2).up();
+    let take = "python3 -Ic \"import fcntl; fcntl.lockf(open('/data/f', 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB)\"";
+    // The second has the home told of the lock.
+    for then in ["", "fcntl.fcntl(first, fcntl.F_GETLK, bytes(32))"] {
+        let program = format!(
+            "f = open('f', O_RDONLY); fcntl.lockf(first, fcntl.LOCK_EX)\n{then}\nclose(f); pause()"
+        );
+        run_paused(&cluster, &program, || drop(cluster.node(2).run(take)));
+    }
+}
+
+#[test]
+fn the_reader_sees_what_others_write_and_outlives_writer_name_and_permissions() {
+    let cluster = Setup::nodes(2).up();
+    let n2 = cluster.node(2);
+    n2.run("chmod 777 /data");
+    for (change, restarts, expected) in [
+        ("echo new >>g; chmod 0 g", true, "b'oldnew\\n'"),
+        ("echo new >>g; rm g", false, "b'oldnew\\n'"),
+        // These do not open it, so the mount hears nothing.
+        ("chmod 0 g; rm g", false, "b'old'"),
+    ] {
+        let program = "setuid(1000); fails(unlink, 'g'); w = open('g', O_RDWR | O_CREAT, 0o444); write(w, b'old')
+f = open('g', O_RDONLY); assert pread(f, 9, 0) == b'old'; pause()
+seen = pread(f, 9, 0); close(w)
+import time; time.sleep(0.3); assert pread(f, 9, 0) == seen; print(seen)";
+        let said = run_paused(&cluster, program, || {
+            n2.run(&format!("cd /data; {change}"));
+            if restarts {
+                restart(n2);
+            }
+        });
+        assert_eq!(said, expected, "{change}");
+    }
+}
+
+#[test]
+fn connections_of_one_process_to_a_database_take_few_messages() {
+    let cluster = Setup::nodes(2).up();
+    let program = "import sqlite3
+pool = [sqlite3.connect('db', isolation_level=None)]
+pool[0].execute('create table t as select 1')
+pool += [sqlite3.connect('db') for _ in range(2)]
+print(sum(pool[n % 3].execute('select * from t').fetchall()[0][0] for n in range(300)))";
+    assert_eq!(run(&cluster, program), "300");
+    let sent = ["SetLock", "Read"].map(|operation| cluster.node(1).sent(operation));
+    assert!(sent.iter().sum::<u64>() < 300, "{sent:?}");
+}
+
+#[test]
+fn ranges_that_are_locked_through_one_open_at_the_home_keep_their_holders() {
+    let cluster = Setup::nodes(2).up();
+    let begin = "import struct
+def lock(f): return fails(fcntl.lockf, f, fcntl.LOCK_EX | fcntl.LOCK_NB, 1)
+def own(f): return fails(fcntl.fcntl, f, fcntl.F_OFD_SETLK, struct.pack('hhqqq', fcntl.F_WRLCK, 0, 0, 1, 0))
+def child(work): return waitpid(fork() or _exit(work() == 'EAGAIN'), 0)[1] != 0
+";
+    for program in [
+        "lock(first); f = open('f', O_RDWR); assert lock(f) is None and own(f) == 'EAGAIN'",
+        "lock(first); f = open('f', O_RDWR); assert child(lambda: lock(f)) and child(lambda: lock(open('f', O_RDWR)))",
+        "f = open('f', O_RDWR); lock(first); lock(f); close(f); assert not child(lambda: lock(first))",
+        "lock(first); f = open('f', O_RDWR); close(first); assert own(f) is None and own(open('f', O_RDWR)) == 'EAGAIN'",
+    ] {
+        run(&cluster, &format!("{begin}{program}"));
+    }
+    let take = "python3 -Ic \"import fcntl; fcntl.lockf(open('/data/f', 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)\"";
+    let program =
+        format!("{begin}lock(first); f = open('f', O_RDWR); close(first); lock(f); pause()");
+    run_paused(&cluster, &program, || {
+        let n2 = cluster.node(2);
+        assert!(n2.refused(take).contains("BlockingIOError"));
+        restart(n2);
+        assert!(
+            cluster
+                .node(1)
+                .refused(&take.replace("/data", "/mfs/n2/data"))
+                .contains("BlockingIOError")
+        );
+    });
+}
+
+#[test]
+fn the_reader_keeps_a_file_without_a_name_whose_writer_has_closed_it_during_a_cut() {
+    let cluster = Setup::nodes(2).mounted("dfsa=1,timeo=1").up();
+    let n1 = cluster.node(1);
+    let program = "import os.path, time
+def wait_for(name):
+    while not os.path.exists(name): time.sleep(0.05)
+write(first, b'text'); fsync(first); f = open('f', O_RDONLY); unlink('f'); print('begun', flush=True)
+wait_for('/tmp/cut'); fails(close, first); mknod('/tmp/closed'); input(); print(read(f, 9))";
+    let said = run_paused(&cluster, program, || {
+        n1.partition();
+        n1.run("touch /tmp/cut; until test -e /tmp/closed; do sleep 0.05; done; sleep 3");
+        n1.heal();
+        eventually("the home is back", LIMIT, || {
+            n1.try_run("mkdir -p /mfs/n2/data/d").status.success()
+        });
+    });
+    assert_eq!(said, "b'text'");
 }

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::backing::Backing;
-use super::handle_map::{Fh, Opener};
+use super::handle_map::Fh;
 use super::io::is_due;
 use super::pages::Key;
 use super::{MountedFs, Request};
@@ -124,7 +124,8 @@ impl MountedFs {
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let handle = self.handles.find(fh)?;
         let open = handle.as_open()?;
-        let Opener::Here(here) = &open.opener else { return None };
+        // Beside a writer it is read at home, if at all.
+        let here = open.as_here().filter(|here| here.writer.is_none())?;
         let attr = here.attr.as_ref().filter(|attr| !here.keeps_atime && is_due(attr))?;
         let cache = self.cache.node(open.node);
         if !cache.has(features::ACCESSES) || !cache.begin_access(since_boot(), attr) {

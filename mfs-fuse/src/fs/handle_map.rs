@@ -286,12 +286,14 @@ impl HandleMap {
     }
 
     /// The latest opens of a file for writing, so many at most, the last first.
-    pub fn latest_writers(&self, ino: InodeNo, most: usize) -> Vec<Arc<Handle>> {
+    pub fn latest_writers(&self, ino: InodeNo, most: usize) -> Vec<(Fh, Arc<Handle>)> {
         let inner = self.inner.lock();
         let numbers = inner.by_ino.get(&ino).into_iter().flatten().rev();
-        let handles = numbers.filter_map(|fh| inner.handles.get(fh)).map(|(handle, _)| handle);
-        let writes = |handle: &&Arc<Handle>| handle.as_open().is_some_and(|o| o.access.writes());
-        handles.filter(writes).take(most).cloned().collect()
+        let writer = |fh: &Fh| {
+            let (handle, _) = inner.handles.get(fh)?;
+            handle.as_open()?.access.writes().then(|| (*fh, Arc::clone(handle)))
+        };
+        numbers.filter_map(writer).take(most).collect()
     }
 
     /// Attributes of a directory that is open here alone, from when it was opened.

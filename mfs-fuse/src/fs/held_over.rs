@@ -208,7 +208,7 @@ impl MountedFs {
         self.held_over.pace.end(locks.used, key, owner);
         let nobody = Asker::on_behalf_of(open.caller());
         let unlock = async |Held { family, kind, range, taking, .. }| {
-            let number = open.bring_home_alone(nobody).await?;
+            let number = open.bring_home_alone(nobody, taking.by).await?;
             let ask = op::SetLock { open: number, owner, family, kind, range, wait: false, taking };
             open.backing.call(&open.origin(nobody), ask).await
         };

@@ -157,11 +157,12 @@ impl MountedFs {
 
     /// [`Self::read`] of what is remembered.
     pub fn known_read(&self, fh: Fh, (offset, size): (u64, u32), pages: bool) -> Option<Bytes> {
-        let data = || self.known_data(fh, offset, size);
         if !pages {
-            return data();
+            let handle = self.handles.find(fh)?;
+            let writer = self.writer_beside(handle.as_open()?);
+            return self.known_data(writer.map_or(fh, |(writer, _)| writer), offset, size);
         }
-        self.known_pages(fh, (offset, size), data)
+        self.known_pages(fh, (offset, size), || self.known_data(fh, offset, size))
             .inspect(|given| self.note_given(fh, offset, given))
             .or_else(|| self.copied_pages(fh, (offset, size)))
     }

@@ -3,11 +3,18 @@
 //! What is written may be kept back while a file is open at its home once (`write_behind`). Threads and processes that
 //! write a file together open it each for itself. So who would be let open it as another was uses what that one has open
 //! (`write_opens`).
+//!
+//! Who locks the file has an open for himself (`share`). But locks of ranges belong to a process (fcntl(2)), so its opens may share
+//! one for those, as the connections of a pool to one sqlite database do.
+//!
+//! Lock order: `Shared::openers` before `share::Common::users`.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use mfs::sync::Mutex;
 use mfs::types::op;
-use mfs::types::{Access, Caller, Errno, FileKind, OpenFlags, OpenId};
+use mfs::types::{Access, Caller, Errno, FileKind, OpenFlags, OpenId, OpenProof};
+use tokio::sync::RwLock;
 
 use super::MountedFs;
 use super::handle_map::{Fh, Handle, OpenFile};
@@ -25,6 +32,22 @@ struct Shared {
     /// How it was opened, with the proof of that, if others may be let use it.
     admission: Option<op::Open>,
     used: Used,
+    /// Shared by those who read through it and have no part in it (`beside_writer`).
+    readers: RwLock<()>,
+    openers: Mutex<Openers>,
+    /// Why none of the opens of [`Openers::Locking`] can be used any more.
+    lost: OnceLock<Errno>,
+}
+
+/// Who has made the opens that use the same.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Openers {
+    /// One process.
+    #[default]
+    One,
+    /// One process, and ranges are locked through what they share: no other comes.
+    Locking,
+    Several,
 }
 
 // === impl HomeOpen ===
@@ -53,7 +76,8 @@ impl HomeOpen {
     }
 
     fn new(number: OpenId, admission: Option<op::Open>) -> Self {
-        Self(Share::new(Shared { number, admission, used: Used::default() }))
+        let (used, readers, openers, lost) = Default::default();
+        Self(Share::new(Shared { number, admission, used, readers, openers, lost }))
     }
 
     /// By which number the home knows it.
@@ -69,6 +93,16 @@ impl HomeOpen {
     /// What it was used for since it was closed by one of those who do.
     pub fn used(&self) -> &Used {
         &self.0.common().used
+    }
+
+    /// Is held, shared, by who reads through it without a part in it.
+    pub(super) fn readers(&self) -> &RwLock<()> {
+        &self.0.common().readers
+    }
+
+    /// What shows that it was let be opened, if others may be let use it.
+    pub(super) fn proof(&self) -> Option<&OpenProof> {
+        self.0.common().admission.as_ref()?.proof.as_ref()
     }
 
     /// Whether others use it, too.
@@ -93,19 +127,50 @@ impl HomeOpen {
         self.0.is_alone()
     }
 
+    /// Whether all who use it are of one process, and will be: asked by who is about to lock a range for his process.
+    pub(super) fn is_of_one_process(&self) -> bool {
+        let mut openers = self.0.common().openers.lock();
+        if *openers == Openers::One {
+            *openers = Openers::Locking;
+        }
+        *openers == Openers::Locking
+    }
+
+    /// Locks are lost. Those of a process it may count on through any of its opens.
+    pub(super) fn lose(&self, errno: Errno) {
+        if *self.0.common().openers.lock() == Openers::Locking {
+            let _ = self.0.common().lost.set(errno); // the first reason stands
+        }
+    }
+
+    /// Why it cannot be used any more, by [`Self::lose`].
+    pub(super) fn lost(&self) -> Option<Errno> {
+        self.0.common().lost.get().copied()
+    }
+
     /// Whether others may be let use it. Then its home has it open without any flag.
     pub(super) fn is_plain(&self) -> bool {
         self.0.common().admission.is_some()
     }
 
-    /// Lets one more open for writing use it, if it was admitted for that much.
-    pub(super) fn share(&self, access: Access) -> Option<Self> {
-        self.0
-            .common()
-            .admission
-            .as_ref()
-            .filter(|first| first.access.reads() || !access.reads())?;
-        self.0.join().map(Self)
+    /// Lets one more open for writing use it, if it was admitted for that much. `is_same_process`: as has made this one.
+    pub(super) fn share(
+        &self,
+        (access, flags): (Access, OpenFlags),
+        is_same_process: bool,
+    ) -> Option<Self> {
+        let Shared { admission, openers, .. } = self.0.common();
+        admission.as_ref().filter(|first| first.access.reads() || !access.reads())?;
+        let mut openers = openers.lock();
+        // O_TRUNC would change the data, whatever has become of the locks (`write_behind::doubt`).
+        if *openers == Openers::Locking && !(is_same_process && flags.is_empty()) {
+            return None;
+        }
+        let share = self.0.join()?;
+        if !is_same_process {
+            *openers = Openers::Several;
+        }
+        Some(Self(share))
     }
 
     /// The open is over. Whether its home is to be told: nobody uses what it has open any more, or that was for this one.
@@ -153,7 +218,8 @@ impl MountedFs {
     pub(super) fn tell_others(&self, fh: Fh, handle: &Handle, errno: Errno) {
         let Some(open) = handle.as_open() else { return };
         let is_other = |(other, of_file): &(Fh, Arc<Handle>)| {
-            *other != fh && HomeOpen::is_same_of(handle, of_file)
+            let is_beside = || of_file.as_open().is_some_and(|it| self.writer_beside(it).is_some());
+            *other != fh && (HomeOpen::is_same_of(handle, of_file) || is_beside())
         };
         let others = self.handles.all_of(open.ino).into_iter().filter(is_other);
         let others: Vec<Fh> = others.map(|(other, _)| other).collect();
@@ -182,27 +248,50 @@ mod tests {
         HomeOpen::new(open, Some(op::Open::new(file, open, access, flags)))
     }
 
+    /// For another process.
+    fn share(open: &HomeOpen, access: Access) -> Option<HomeOpen> {
+        open.share((access, OpenFlags::empty()), false)
+    }
+
+    #[test]
+    fn ranges_are_locked_through_what_one_process_alone_uses() {
+        let again = |open: &HomeOpen, flags| open.share((Access::Write, flags), true);
+        let first = opened();
+        assert!(first.is_of_one_process());
+        assert!(
+            share(&first, Access::Write).is_none() && again(&first, OpenFlags::TRUNCATE).is_none()
+        );
+        let second = again(&first, OpenFlags::empty()).unwrap();
+        second.lose(Errno::Io);
+        assert_eq!(first.lost(), Some(Errno::Io));
+        let first = opened();
+        let other = share(&first, Access::Write).unwrap();
+        assert!(!first.is_of_one_process() && !other.is_of_one_process());
+        other.lose(Errno::Io);
+        assert_eq!(first.lost(), None);
+    }
+
     #[test]
     fn the_last_who_uses_it_closes_it() {
         let first = opened();
-        assert!(first.share(Access::ReadWrite).is_none(), "that was not asked for");
-        let second = first.share(Access::Write).unwrap();
+        assert!(share(&first, Access::ReadWrite).is_none(), "that was not asked for");
+        let second = share(&first, Access::Write).unwrap();
         assert!(second.is_same(&first) && first.is_used_by_others());
         assert!(!first.end() && !first.end(), "the other goes on");
-        let third = second.share(Access::Write).unwrap();
+        let third = share(&second, Access::Write).unwrap();
         assert!(!second.end() && third.end() && third.was_last() && !second.was_last());
-        assert!(third.share(Access::Write).is_none(), "it is closed");
+        assert!(share(&third, Access::Write).is_none(), "it is closed");
     }
 
     #[test]
     fn who_locks_the_file_is_alone_or_is_not() {
         let (first, other) = (opened(), opened());
         assert!(first.is_alone());
-        assert!(first.share(Access::Write).is_none(), "its lock is not another's");
-        let second = other.share(Access::Write).unwrap();
+        assert!(share(&first, Access::Write).is_none(), "its lock is not another's");
+        let second = share(&other, Access::Write).unwrap();
         assert!(!other.is_alone());
         assert!(!second.end());
         assert!(!other.is_alone(), "its locks are where it has taken them first");
-        assert!(HomeOpen::from(OpenId::FIRST).share(Access::Write).is_none());
+        assert!(share(&OpenId::FIRST.into(), Access::Write).is_none());
     }
 }

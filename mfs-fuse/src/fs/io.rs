@@ -74,6 +74,9 @@ impl MountedFs {
         if access.writes() || flags.contains(OpenFlags::TRUNCATE) {
             return self.open_to_write(request, ino, place, call).await;
         }
+        if let Some(opened) = self.open_beside_writer(request, ino, &place, flags).await {
+            return Ok(opened);
+        }
         let _flight = match self.open_after_other(request.asker, ino, &place, flags).await {
             Ok(here) => return Ok(here),
             Err(flight) => flight,
@@ -175,6 +178,9 @@ impl MountedFs {
         let (fh, asker) = reader.map_or((fh, asker), |fh| (fh, asker.detached()));
         let handle = self.handle(asker, fh).await?;
         let open = file_of(&handle)?;
+        if !pages && let Some(read) = self.read_beside_writer(open, asker, (offset, size)).await {
+            return read;
+        }
         if !pages && let Some(data) = self.read_written(open, asker, (offset, size)).await? {
             return Ok(data);
         }
@@ -330,6 +336,10 @@ impl MountedFs {
             tokio::spawn(Arc::clone(self).unlock_later(key, open.ino, owner));
         }
         written?;
+        if open.writer_at_opening().is_some() {
+            // Else the writer's must do, and news of lost writes that is meant for him comes here.
+            let _ = open.bring_home(asker).await;
+        }
         // Its locks go by any open of the file.
         let any = if open.is_at_home() { None } else { self.handles.any_of(open.ino, false) };
         let open = any.as_deref().and_then(Handle::as_open).unwrap_or(open);
@@ -387,6 +397,7 @@ impl MountedFs {
         self.bring_all_home(key).await;
         self.backlog.settle(key).await;
         if open.access.writes() && open.home_open().is_none_or(HomeOpen::was_last) {
+            self.part_from_readers(open).await;
             self.forgo_write_behind(key);
         }
         for number in left {

@@ -147,7 +147,7 @@ impl MountedFs {
         wait: bool,
     ) -> Result<(), Errno> {
         let Held { owner, family, kind, range, taking } = lock;
-        let number = open.bring_home_alone(asker).await?;
+        let number = open.bring_home_alone(asker, taking.by).await?;
         let origin = Origin { on_signal: true, ..open.origin(asker) };
         if kind != LockKind::Exclusive {
             // Whoever has it next sees what was stored under it.

@@ -17,6 +17,7 @@ mod attributed;
 mod attributes;
 pub mod backing;
 mod backlog;
+mod beside_writer;
 mod bound;
 mod brief;
 mod busy;

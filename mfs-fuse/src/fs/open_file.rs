@@ -108,6 +108,8 @@ pub struct OpenedHere {
     pub attr: Option<Attr>,
     /// It was opened with O_NOATIME.
     pub keeps_atime: bool,
+    /// The open for writing that it was opened beside (`beside_writer`), in place of a lease.
+    pub(super) writer: Option<Fh>,
     /// Of a file: that its opener was let open it before.
     proven: Option<Proven>,
     /// Found out while he waits for an answer: later his thread may be another's.
@@ -123,7 +125,17 @@ impl OpenedHere {
     /// Opened just now.
     pub fn new(file: FileId, asker: Asker, attr: Option<Attr>) -> Self {
         let (caller, plain, untold) = (OnceLock::new(), plain_caller(asker), Untold::default());
-        Self { file, asker, attr, keeps_atime: false, proven: None, caller, plain, untold }
+        Self {
+            file,
+            asker,
+            attr,
+            keeps_atime: false,
+            writer: None,
+            proven: None,
+            caller,
+            plain,
+            untold,
+        }
     }
 
     /// The same for this caller, who need not be asked for.
@@ -155,7 +167,9 @@ impl OpenedHere {
     /// and when it is lost, since then it can be shown that its opener was let open it.
     fn telling(&self, open: OpenId) -> op::Open {
         let plain = OpenFlags::empty();
-        let flags = if self.is_directory() { plain } else { plain | OpenFlags::LEASED };
+        // Beside a writer it waits for his lease, and must not take the room of what is told before that is returned.
+        let is_leased = !self.is_directory() && self.writer.is_none();
+        let flags = if is_leased { OpenFlags::LEASED } else { plain };
         let (flags, proof) = match &self.proven {
             Some(Proven { flags: first, proof, .. }) => (flags | *first, Some(proof.clone())),
             None => (flags, None),
@@ -263,6 +277,11 @@ impl OpenFile {
         }
     }
 
+    /// The open for writing that it was opened beside, if it was (`beside_writer`).
+    pub(super) fn writer_at_opening(&self) -> Option<Fh> {
+        self.as_here()?.writer
+    }
+
     /// Whether it is a program that was started without a message.
     pub fn is_run_here(&self) -> bool {
         let Opener::Here(here) = &self.opener else { return false };
@@ -285,6 +304,7 @@ impl OpenFile {
     /// From now on all that is done through it fails with this.
     pub fn lose(&self, errno: Errno) {
         let _ = self.lost.set(errno); // the first reason stands
+        self.home_open().into_iter().for_each(|home| home.lose(errno));
     }
 
     /// Which version is to go with what was written through it over `known`: none that the file can have if it has lost its locks, so that
@@ -293,9 +313,13 @@ impl OpenFile {
         if self.is_lost() { DataVersion::UNKNOWN } else { known }
     }
 
-    /// Whether [`Self::lose`] was called.
+    /// Whether [`Self::lose`] was called, for this open or for one whose locks are its own, too.
     pub fn is_lost(&self) -> bool {
-        self.lost.get().is_some()
+        self.why_lost().is_some()
+    }
+
+    fn why_lost(&self) -> Option<Errno> {
+        self.lost.get().copied().or_else(|| self.home_open()?.lost())
     }
 
     /// Whether it can be used still.
@@ -303,7 +327,7 @@ impl OpenFile {
     /// # Errors
     /// Why not.
     pub fn check(&self) -> Result<(), Errno> {
-        self.lost.get().map_or(Ok(()), |errno| Err(*errno))?;
+        self.why_lost().map_or(Ok(()), Err)?;
         let Backing::Remote(remote) = &self.backing else { return Ok(()) };
         // Its locks may be on another open of the home than the one that it reads and writes through.
         let other = match &self.opener {
@@ -375,16 +399,24 @@ impl OpenFile {
         }
     }
 
-    /// As [`Self::bring_home`], to lock the file: others do not use that open.
+    /// As [`Self::bring_home`], for a lock of this holder: no other has a part in that open.
     ///
     /// # Errors
     /// The same.
-    pub async fn bring_home_alone(&self, asker: Asker) -> Result<OpenId, Errno> {
+    pub async fn bring_home_alone(&self, asker: Asker, by: LockHolder) -> Result<OpenId, Errno> {
         self.check()?;
         match &self.opener {
+            Opener::AtHome(_, home) if self.locks_in_common(by) => Ok(home.number()),
             Opener::AtHome(_, home) => home.alone(self, asker).await,
             Opener::Here(_) => self.tell_home(asker, Need::Own).await,
         }
+    }
+
+    /// Whether a lock of this holder is taken through what it shares with the other opens of its process. Those of a job move with it.
+    pub(super) fn locks_in_common(&self, by: LockHolder) -> bool {
+        by == LockHolder::Process
+            && self.job.is_none()
+            && self.home_open().is_some_and(HomeOpen::is_of_one_process)
     }
 
     /// What its home has open for it, if that was opened there.

@@ -73,6 +73,11 @@ impl UserJob {
         self.0.get() == Some(&None)
     }
 
+    /// Whether it was looked for, and is that of who asks.
+    pub(super) fn is_of(&self, asker: Asker) -> bool {
+        self.0.get().is_some_and(|job| *job == asker.job())
+    }
+
     /// Whether it was looked for.
     pub(super) fn is_known(&self) -> bool {
         self.0.get().is_some()

@@ -21,7 +21,7 @@ use super::write_behind::unless_killed;
 use super::{MountedFs, Opened, Place, Request};
 
 /// Among so many opens of a file one is looked for that can be shared.
-const CANDIDATES: usize = 64;
+pub(super) const CANDIDATES: usize = 64;
 
 // === impl MountedFs ===
 
@@ -58,7 +58,7 @@ impl MountedFs {
 
     /// Whether anything was written through another open that uses the same at its home.
     pub(super) fn do_others_write(&self, ino: InodeNo, handle: &Arc<Handle>) -> bool {
-        self.handles.latest_writers(ino, CANDIDATES).iter().any(|other| {
+        self.handles.latest_writers(ino, CANDIDATES).iter().any(|(_, other)| {
             !Arc::ptr_eq(handle, other)
                 && HomeOpen::is_same_of(handle, other)
                 && other.as_open().is_some_and(|other| other.writer.load(Relaxed) != 0)
@@ -158,11 +158,14 @@ impl MountedFs {
         if !self.cache.node(node).trusts(request.caller.uid) {
             return None;
         }
-        self.handles.latest_writers(ino, CANDIDATES).into_iter().find_map(|handle| {
+        self.handles.latest_writers(ino, CANDIDATES).into_iter().find_map(|(_, handle)| {
             let open =
                 handle.as_open().filter(|open| open.writes_behind && open.check().is_ok())?;
             let home = open.home_open()?;
-            is_same_user(open.caller(), &request.caller).then(|| home.share(call.access)).flatten()
+            let (first, next) = (open.caller(), &request.caller);
+            let is_same_process = first.pid != 0 && first.pid == next.pid;
+            is_same_user(first, next)
+                .then(|| home.share((call.access, call.flags), is_same_process))?
         })
     }
 

@@ -140,7 +140,7 @@ impl WriteBehind {
 impl MountedFs {
     /// Takes or releases a lock here alone, if nobody else can want one on the file. Whether it did.
     pub(in crate::fs) fn lock_here(&self, handle: &Arc<Handle>, lock: Held) -> bool {
-        let open = handle.as_open().filter(|open| locks_here(open, lock.family));
+        let open = handle.as_open().filter(|open| locks_here(open, &lock));
         let Some(open) = open else { return false };
         let cache = self.cache.node(open.node);
         let key = (open.node, open.home);
@@ -171,7 +171,7 @@ impl MountedFs {
         // Who that is is looked for if its home is ever told.
         let taking = Taking { pid: asker.tid, by, ..Taking::default() };
         let lock = Held { owner, family, kind, range, taking };
-        if is_leased && locks_here(open, family) {
+        if is_leased && locks_here(open, &lock) {
             self.lock_here(&handle, lock)
         } else {
             family == LockFamily::Range && self.lock_held_over(&handle, lock)
@@ -322,7 +322,7 @@ impl MountedFs {
         let nobody = Asker::on_behalf_of(open.caller());
         let Held { owner, family, kind, range, taking } = lock;
         let taking = Taking { pid: Asker { tid: taking.pid, ..nobody }.pid(), ..taking };
-        let open_there = open.bring_home_alone(nobody).await?;
+        let open_there = open.bring_home_alone(nobody, taking.by).await?;
         let ask = op::SetLock { open: open_there, owner, family, kind, range, wait: false, taking };
         loop {
             match self.ask_for_lock(open, &open.origin(nobody), ask.clone()).await {
@@ -334,10 +334,11 @@ impl MountedFs {
 }
 
 /// Whether the locks of an open may be unknown at home, which takes the ranges of one owner through an open that may read; another
-/// it would have to open, and that waits for this lease. Those of a job leave the node with it. From then on nobody else uses
+/// it would have to open, and that waits for this lease. Those of a job leave the node with it. From then on no other holder uses
 /// what its home has open.
-fn locks_here(open: &OpenFile, family: LockFamily) -> bool {
-    let is_alone = || open.home_open().is_some_and(HomeOpen::is_alone);
-    let needs_no_other = family == LockFamily::Flock || open.access.reads();
+fn locks_here(open: &OpenFile, lock: &Held) -> bool {
+    let is_alone =
+        || open.locks_in_common(lock.taking.by) || open.home_open().is_some_and(HomeOpen::is_alone);
+    let needs_no_other = lock.family == LockFamily::Flock || open.access.reads();
     open.writes_behind && needs_no_other && open.job.is_none() && is_alone()
 }
