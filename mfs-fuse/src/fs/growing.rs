@@ -185,7 +185,7 @@ impl MountedFs {
             Err(Errno::Stale) => return self.attr_to_link(request.asker, ino).ok_or(Errno::Stale),
             attr => attr?,
         };
-        asked.into_iter().for_each(|asked| self.is_told_attr(request.asker, asked, &attr));
+        asked.into_iter().for_each(|asked| self.note_told_attr(request.asker, asked, &attr));
         self.has_looked_at(request.asker, &attr);
         if self.handles.is_open(ino)
             && (!request.asker.only_looks() || self.has_grown(request.asker, &attr))

@@ -83,7 +83,7 @@ impl MountedFs {
         let asked = ((node, entry.attr.ino), stamp);
         let (attr, believed) = self.give_found(request.asker, (parent, &name), node, entry);
         if is_remote && believed == Believed::NOTHING && !self.has_missed(request.asker) {
-            self.is_found_unleased(request.asker, asked, &attr);
+            self.note_found_unleased(request.asker, asked, &attr);
         }
         Ok((attr, believed))
     }

@@ -93,7 +93,7 @@ impl SameCall {
 
 impl MountedFs {
     /// A thread is about to be answered a LOOKUP, of which the kernel believes nothing.
-    pub(super) fn is_found_unleased(&self, asker: Asker, asked: Asked, attr: &Attr) {
+    pub(super) fn note_found_unleased(&self, asker: Asker, asked: Asked, attr: &Attr) {
         let is_directory = attr.kind == FileKind::Directory;
         if attr.kind == FileKind::Regular || is_directory && self.same_call.take_call(attr.ino) {
             self.note_told(asker, asked, attr, Question::Attributes);
@@ -107,7 +107,12 @@ impl MountedFs {
     }
 
     /// A thread is about to be answered a GETATTR that has come without an open.
-    pub(super) fn is_told_attr(&self, asker: Asker, asked @ ((node, home), _): Asked, attr: &Attr) {
+    pub(super) fn note_told_attr(
+        &self,
+        asker: Asker,
+        asked @ ((node, home), _): Asked,
+        attr: &Attr,
+    ) {
         if !self.cache.node(node).is_unleased(since_boot(), home) {
             return;
         }
