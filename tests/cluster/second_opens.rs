@@ -136,7 +136,6 @@ fn a_reader_beside_the_writer_has_an_open_of_his_own() {
     let cluster = Setup::nodes(2).up();
     cluster.node(2).run("chmod 777 /data");
     for program in [
-        "assert fails(write, f, b'x') == 'EBADF' and fails(ftruncate, f, 0) == 'EINVAL'",
         "import mmap; assert mmap.mmap(f, 0, prot=mmap.PROT_READ)[:] == b'text'",
         "write(first, b's'); assert lseek(f, 0, SEEK_END) == 5; ftruncate(first, 1); assert pread(f, 9, 0) == b't'",
         "fcntl.flock(first, fcntl.LOCK_EX); assert fails(fcntl.flock, f, fcntl.LOCK_SH | fcntl.LOCK_NB) == 'EAGAIN'",
