@@ -93,7 +93,7 @@ pub enum Opener {
     /// The home does.
     AtHome(Caller, HomeOpen),
     /// Not yet: a directory that was opened because all of its names are remembered, or a file because its home
-    /// lets this mount open it.
+    /// lets this mount open it, or beside a writer.
     Here(Box<OpenedHere>),
 }
 
