@@ -35,7 +35,7 @@ const fn refused(bit: u32, name: &'static str, reason: &'static str) -> Capabili
     Capability { bit, name, wish: Wish::Refused, reason }
 }
 
-/// All capabilities that ABI 7.40 knows, in the order of their bits.
+/// All capabilities that ABI 7.47 knows, in the order of their bits.
 pub(crate) const CAPABILITIES: &[Capability] = &[
     wanted(0, "ASYNC_READ", "several reads of one file under way at once"),
     wanted(1, "POSIX_LOCKS", "locks are taken on the real file at its home"),
@@ -77,7 +77,7 @@ pub(crate) const CAPABILITIES: &[Capability] = &[
         "HANDLE_KILLPRIV_V2",
         "the home clears set-id bits; spares a request for each write",
     ),
-    refused(29, "SETXATTR_EXT", "fuser 0.18 ends the session on it"),
+    refused(29, "SETXATTR_EXT", "the home takes set-gid away by who the caller is"),
     refused(32, "SECURITY_CTX", "labels belong to the home"),
     refused(33, "HAS_INODE_DAX", "no shared memory with the home"),
     refused(34, "CREATE_SUPP_GROUP", "all groups are known, not only one"),
@@ -91,8 +91,15 @@ pub(crate) const CAPABILITIES: &[Capability] = &[
     refused(38, "NO_EXPORT_SUPPORT", "handles of open files are harmless"),
     refused(39, "HAS_RESEND", "this mount ends with its process"),
     refused(40, "ALLOW_IDMAP", "users are the same by number on all nodes"),
-    refused(41, "OVER_IO_URING", "fuser 0.18 does not speak it"),
+    refused(41, "OVER_IO_URING", "fuser does not speak it"),
     refused(42, "REQUEST_TIMEOUT", "it would end the whole mount for one slow node"),
+    refused(43, "HAS_IO_URING_BUFPOOL", "only with OVER_IO_URING"),
+    refused(
+        44,
+        "HAS_SYNCFS",
+        "homes have no such operation, and half of it would promise too much",
+    ),
+    refused(45, "PASSTHROUGH_V2", "fuser does not speak it"),
 ];
 
 /// The bits to ask for of those that the kernel offers.
@@ -132,7 +139,8 @@ mod tests {
     #[test]
     fn what_would_break_the_session_is_never_asked_for() {
         let all = wanted_of(u64::MAX);
-        for (bit, name) in [(29, "SETXATTR_EXT"), (16, "WRITEBACK_CACHE"), (41, "OVER_IO_URING")] {
+        for (bit, name) in [(16, "WRITEBACK_CACHE"), (41, "OVER_IO_URING"), (45, "PASSTHROUGH_V2")]
+        {
             assert_eq!(all >> bit & 1, 0, "{name}");
         }
         assert_eq!(all & PASSTHROUGH, PASSTHROUGH);

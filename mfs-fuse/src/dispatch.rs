@@ -5,28 +5,27 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, FileHandle, INodeNo, InitFlags, IoctlFlags, KernelConfig,
-    TimeOrNow, WriteFlags,
+    CopyFileRangeFlags, FileHandle, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockType, Mode,
+    Owner, SecurityContext, WriteFlags,
 };
-use mfs::types::{AccessMode, Errno, FileKind, RenameFlags, SetAttr, XattrName};
+use mfs::types::op::{LockFamily, LockRange};
+use mfs::types::{AccessMode, Errno, RenameFlags, SeekWhence, SetAttr, XattrName};
 
 use crate::caps;
-use crate::escort::Company;
-use crate::flags::{
-    fallocate_mode, lock_kind, lock_range, open_flags, permissions, seek_whence, write_way,
-    xattr_mode,
-};
-use crate::fs::{self, Request};
+use crate::flags::{fallocate_mode, lock_range, open_flags, write_way, xattr_mode};
+use crate::fs::{self, AskedLock, Request};
 use crate::port::Port;
-use crate::reply::{self, XattrReply, asker, fh, ino, owner, set_time};
+use crate::reply::{self, XattrReply, asker, fh, file_kind, ino, lock_kind, owner, set_time};
 use crate::request_size::MAX_WRITE;
 
 /// A node that is away must not use up what the kernel allows to wait for all of them together.
 const MAX_BACKGROUND: u16 = u16::MAX;
+
+/// Most bytes that one request copies, as with kernels before 6.18; the caller asks again for the rest.
+const MAX_COPY: u64 = (1 << 32) - 4_096;
 
 impl fuser::Filesystem for Port {
     fn init(&mut self, _: &fuser::Request, config: &mut KernelConfig) -> io::Result<()> {
@@ -35,12 +34,19 @@ impl fuser::Filesystem for Port {
         // Only offered ones are asked for, so none can be refused.
         let wanted = InitFlags::from_bits_retain(caps::wanted_of(offered));
         config.add_capabilities(wanted).map_err(|_| io::Error::from(io::ErrorKind::Unsupported))?;
+        config.remove_capabilities(!wanted);
         // A limit that the kernel lowers further is no error.
         let _previous = config.set_max_write(MAX_WRITE);
         let _previous = config.set_max_background(MAX_BACKGROUND);
         // The kernel has PASSTHROUGH on only where a depth goes with it.
         let _previous = config.set_max_stack_depth(self.stack_depth);
         self.passthrough.offer(offered & caps::PASSTHROUGH != 0 && self.stack_depth > 0);
+        Ok(())
+    }
+
+    /// fuser calls it once more if the request had not come to expect it yet.
+    fn interrupt(&self, _: &fuser::Request, of: fuser::RequestId) -> Result<(), fuser::Errno> {
+        self.interruptions.interrupt(of.0);
         Ok(())
     }
 
@@ -66,28 +72,32 @@ impl fuser::Filesystem for Port {
         self.tell_attr(asker(r), ino(number), handle.map(fh), reply);
     }
 
+    /// It would tell the time of birth. But the kernel would then ask once more for each file, whatever it was lent (fs/fuse/dir.c,
+    /// `fuse_update_get_attr`), for all programs of Rust and Node.js, which ask for that time with each stat. So it goes by `getattr`.
+    fn statx(
+        &self,
+        _: &fuser::Request,
+        _: INodeNo,
+        _: Option<FileHandle>,
+        _: fuser::StatxMask,
+        reply: fuser::ReplyStatx,
+    ) {
+        reply.error(fuser::Errno::ENOSYS);
+    }
+
     fn setattr(
         &self,
         r: &fuser::Request,
         number: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        set: fuser::SetAttr,
         handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        _demotes: bool,
         reply: fuser::ReplyAttr,
     ) {
         let (asker, ino, handle) = (asker(r), ino(number), handle.map(fh));
-        let mode = mode.map(permissions);
-        let (atime, mtime) = (atime.map(set_time), mtime.map(set_time));
-        let set = SetAttr { mode, uid, gid, size, atime, mtime };
+        let fuser::SetAttr { uid, gid, size, .. } = set;
+        let (atime, mtime) = (set.atime.map(set_time), set.mtime.map(set_time));
+        let set = SetAttr { mode: set.mode.map(|mode| mode.bits()), uid, gid, size, atime, mtime };
         self.set_attributes((asker, ino), handle, set, self.attr_reply(reply));
     }
 
@@ -107,17 +117,19 @@ impl fuser::Filesystem for Port {
         r: &fuser::Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: fuser::FileType,
+        mode: Mode,
+        umask: Mode,
         rdev: u32,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: fuser::ReplyEntry,
     ) {
         let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
         self.answer_in(parent, "mknod", reply, move |fs| async move {
-            let request = Request::of(asker).with_umask(umask);
-            let kind = FileKind::from_mode(mode).ok_or(Errno::Inval)?;
+            let request = Request::of(asker).with_umask(umask.bits().into());
             let device = reply::decode_device(rdev);
-            fs.mknod(&request, parent, name?, kind, permissions(mode), device).await
+            fs.mknod(&request, parent, name?, file_kind(kind), mode.bits(), device).await
         });
     }
 
@@ -126,14 +138,16 @@ impl fuser::Filesystem for Port {
         r: &fuser::Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: fuser::ReplyEntry,
     ) {
         let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
         self.answer("mkdir", reply, move |fs| async move {
-            let request = Request::of(asker).with_umask(umask);
-            fs.mkdir(&request, parent, name?, permissions(mode)).await
+            let request = Request::of(asker).with_umask(umask.bits().into());
+            fs.mkdir(&request, parent, name?, mode.bits()).await
         });
     }
 
@@ -151,6 +165,8 @@ impl fuser::Filesystem for Port {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: fuser::ReplyEntry,
     ) {
         let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
@@ -168,19 +184,16 @@ impl fuser::Filesystem for Port {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: fuser::RenameFlags,
+        _: Option<Owner>,
         reply: fuser::ReplyEmpty,
     ) {
         let asker = asker(r);
         let (from, to) = ((ino(parent), fs::name(name)), (ino(new_parent), fs::name(new_name)));
-        self.answer_itself(
-            self.fs.may_change_directly(from.0),
-            "rename",
-            reply,
-            move |fs| async move {
-                let flags = RenameFlags::from_bits(flags.bits()).ok_or(Errno::Inval)?;
-                fs.rename(&Request::of(asker), (from.0, from.1?), (to.0, to.1?), flags).await
-            },
-        );
+        let itself = self.fs.may_change_directly(from.0);
+        self.answer_itself(itself, "rename", reply, move |fs| async move {
+            let flags = RenameFlags::from_bits(flags.bits()).ok_or(Errno::Inval)?;
+            fs.rename(&Request::of(asker), (from.0, from.1?), (to.0, to.1?), flags).await
+        });
     }
 
     fn link(
@@ -202,6 +215,7 @@ impl fuser::Filesystem for Port {
         r: &fuser::Request,
         number: INodeNo,
         flags: fuser::OpenFlags,
+        _demotes: bool,
         reply: fuser::ReplyOpen,
     ) {
         let (asker, ino) = (asker(r), ino(number));
@@ -215,16 +229,35 @@ impl fuser::Filesystem for Port {
         r: &fuser::Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: fuser::OpenFlags,
+        _demotes: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: fuser::ReplyCreate,
     ) {
         let (asker, parent, name) = (asker(r), ino(parent), fs::name(name));
-        let (access, asked) = open_flags(flags);
-        let (mode, how) = (permissions(mode), (access, asked | self.always));
+        let (access, asked) = open_flags(flags.0);
+        let (mode, how) = (mode.bits(), (access, asked | self.always));
         let reply = self.open_reply(reply, asker, access);
-        self.create_file((asker, umask), (parent, name), mode, how, reply);
+        self.create_file((asker, umask.bits().into()), (parent, name), mode, how, reply);
+    }
+
+    /// Programs are told EOPNOTSUPP, and make a file with a name (open(2), O_TMPFILE).
+    fn tmpfile(
+        &self,
+        _: &fuser::Request,
+        _: INodeNo,
+        _mode: Mode,
+        _umask: Mode,
+        _: fuser::OpenFlags,
+        _demotes: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: fuser::ReplyCreate,
+    ) {
+        reply.error(fuser::Errno::ENOSYS);
     }
 
     fn read(
@@ -238,16 +271,8 @@ impl fuser::Filesystem for Port {
         owner: Option<fuser::LockOwner>,
         reply: fuser::ReplyData,
     ) {
-        let (asker, fh) = (asker(r), fh(handle));
         // Only what a read(2) asks for names its owner (fs/fuse/file.c); the rest fills pages.
-        let pages = owner.is_none();
-        self.fs.note_wanted(fh, (offset, size));
-        if let Some(data) = self.fs.known_read(fh, (offset, size), pages) {
-            return Self::answer_known("read", reply, Ok(data));
-        }
-        self.answer("read", reply, move |fs| async move {
-            fs.read(asker, fh, (offset, size), pages).await
-        });
+        self.read_open((asker(r), fh(handle)), (offset, size), owner.is_none(), reply);
     }
 
     fn write(
@@ -278,15 +303,7 @@ impl fuser::Filesystem for Port {
         lock_owner: fuser::LockOwner,
         reply: fuser::ReplyEmpty,
     ) {
-        let (asker, fh, owner) = (asker(r), fh(handle), owner(lock_owner));
-        // Such locks go with the release, which the kernel sends while the program goes on.
-        Company::leave_if(|| self.fs.has_own_locks(fh));
-        if self.fs.known_flush(fh, owner) {
-            return Self::answer_known("flush", reply, Ok(()));
-        }
-        self.answer_in(ino(number), "flush", reply, move |fs| async move {
-            fs.flush(asker, fh, owner).await
-        });
+        self.flush_open((asker(r), owner(lock_owner)), (ino(number), fh(handle)), reply);
     }
 
     fn release(
@@ -394,17 +411,13 @@ impl fuser::Filesystem for Port {
         number: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: fuser::XattrFlags,
         _position: u32,
+        _demotes: bool,
         reply: fuser::ReplyEmpty,
     ) {
-        let (asker, ino, name) = (asker(r), ino(number), XattrName::from_os(name));
-        self.set_extended(
-            (asker, ino),
-            (name.map_err(Errno::from), value),
-            xattr_mode(flags),
-            reply,
-        );
+        let name = XattrName::from_os(name).map_err(Errno::from);
+        self.set_extended((asker(r), ino(number)), (name, value), xattr_mode(flags.bits()), reply);
     }
 
     fn getxattr(
@@ -415,19 +428,8 @@ impl fuser::Filesystem for Port {
         size: u32,
         reply: fuser::ReplyXattr,
     ) {
-        let (asker, ino, name) = (asker(r), ino(number), XattrName::from_os(name));
-        let reply = XattrReply { reply, room: size };
-        let known = name.as_ref().ok();
-        if let Some(known) = known.and_then(|name| self.fs.known_xattr(asker, ino, name)) {
-            return Self::answer_known("getxattr", reply, known);
-        }
-        let is_missing = |name| self.fs.is_seen_to_lack(ino, name);
-        if self.turns.take().is_some_and(|_turn| known.is_some_and(is_missing)) {
-            return Self::answer_known("getxattr", reply, Err::<Bytes, _>(Errno::NoData));
-        }
-        self.answer_in(ino, "getxattr", reply, move |fs| async move {
-            fs.unless_missed(asker, ino, fs.getxattr(&Request::of(asker), ino, name?).await)
-        });
+        let name = XattrName::from_os(name).map_err(Errno::from);
+        self.tell_extended((asker(r), ino(number)), name, XattrReply { reply, room: size });
     }
 
     fn listxattr(&self, r: &fuser::Request, number: INodeNo, size: u32, reply: fuser::ReplyXattr) {
@@ -479,13 +481,12 @@ impl fuser::Filesystem for Port {
         lock_owner: fuser::LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
-        _pid: u32,
+        kind: LockType,
         reply: fuser::ReplyLock,
     ) {
         let (asker, fh, owner) = (asker(r), fh(handle), owner(lock_owner));
         self.answer_in(ino(number), "getlk", reply, move |fs| async move {
-            fs.get_lock(asker, fh, owner, lock_kind(kind)?, lock_range(start, end)).await
+            fs.get_lock(asker, fh, owner, lock_kind(kind), lock_range(start, end)).await
         });
     }
 
@@ -497,14 +498,30 @@ impl fuser::Filesystem for Port {
         lock_owner: fuser::LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         sleep: bool,
         reply: fuser::ReplyEmpty,
     ) {
-        let (asker, fh, owner) = (asker(r), fh(handle), owner(lock_owner));
-        let lock = ((owner, pid), lock_kind(kind), lock_range(start, end));
-        self.lock_open((asker, fh, ino(number)), lock, sleep, reply);
+        let (named, kind, range) = (owner(lock_owner), lock_kind(kind), lock_range(start, end));
+        let lock = AskedLock { named, pid, family: LockFamily::Range, kind, range };
+        self.lock_open((asker(r), r.request_id().0), (ino(number), fh(handle)), lock, sleep, reply);
+    }
+
+    fn flock(
+        &self,
+        r: &fuser::Request,
+        number: INodeNo,
+        handle: FileHandle,
+        lock_owner: fuser::LockOwner,
+        kind: LockType,
+        pid: u32,
+        sleep: bool,
+        reply: fuser::ReplyEmpty,
+    ) {
+        let (named, kind, range) = (owner(lock_owner), lock_kind(kind), LockRange::ALL);
+        let lock = AskedLock { named, pid, family: LockFamily::Flock, kind, range };
+        self.lock_open((asker(r), r.request_id().0), (ino(number), fh(handle)), lock, sleep, reply);
     }
 
     fn ioctl(
@@ -529,18 +546,13 @@ impl fuser::Filesystem for Port {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: fuser::ReplyEmpty,
     ) {
-        let (asker, fh) = (asker(r), fh(handle));
-        self.answer_itself(
-            self.is_brief(ino(number), length),
-            "fallocate",
-            reply,
-            move |fs| async move {
-                fs.fallocate(asker, fh, fallocate_mode(mode)?, offset, length).await
-            },
-        );
+        let (asker, fh, is_brief) = (asker(r), fh(handle), self.is_brief(ino(number), length));
+        self.answer_itself(is_brief, "fallocate", reply, move |fs| async move {
+            fs.fallocate(asker, fh, fallocate_mode(mode.bits())?, offset, length).await
+        });
     }
 
     fn lseek(
@@ -548,15 +560,17 @@ impl fuser::Filesystem for Port {
         r: &fuser::Request,
         number: INodeNo,
         handle: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: fuser::Whence,
         reply: fuser::ReplyLseek,
     ) {
         let (asker, fh) = (asker(r), fh(handle));
+        let whence = match whence {
+            fuser::Whence::Data => SeekWhence::Data,
+            fuser::Whence::Hole => SeekWhence::Hole,
+        };
         self.answer_in(ino(number), "lseek", reply, move |fs| async move {
-            // Before the first byte there is neither data nor a hole (lseek(2)).
-            let offset = u64::try_from(offset).map_err(|_| Errno::NxIo)?;
-            fs.seek(asker, fh, offset, seek_whence(whence)?).await
+            fs.seek(asker, fh, offset, whence).await
         });
     }
 
@@ -571,20 +585,12 @@ impl fuser::Filesystem for Port {
         target_offset: u64,
         length: u64,
         _flags: CopyFileRangeFlags,
-        reply: fuser::ReplyWrite,
+        reply: fuser::ReplyCopyFileRange,
     ) {
-        let (asker, source, target) = (asker(r), fh(source), fh(target));
-        self.answer_itself(
-            self.is_brief(ino(number), length),
-            "copy_file_range",
-            reply,
-            move |fs| async move {
-                // The answer has 32 bits; the caller asks again for the rest.
-                let length = length.min(u64::from(u32::MAX) & !4_095);
-                let (from, to) = ((source, source_offset), (target, target_offset));
-                let copied = fs.copy_range(asker, from, to, length).await?;
-                u32::try_from(copied).map_err(|_| Errno::Io)
-            },
-        );
+        let (from, to) = ((fh(source), source_offset), (fh(target), target_offset));
+        let (asker, is_brief) = (asker(r), self.is_brief(ino(number), length));
+        self.answer_itself(is_brief, "copy_file_range", reply, move |fs| async move {
+            fs.copy_range(asker, from, to, length.min(MAX_COPY)).await
+        });
     }
 }

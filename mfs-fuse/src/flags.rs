@@ -1,17 +1,12 @@
 //! The kernel's numbers for flags and modes, as the vocabulary has them.
 
-use mfs::types::op::{LockKind, LockRange};
-use mfs::types::{Access, Errno, FallocateMode, OpenFlags, SeekWhence, SetXattrMode};
+use mfs::types::op::LockRange;
+use mfs::types::{Access, Errno, FallocateMode, OpenFlags, SetXattrMode};
 
 use crate::fs::WriteWay;
 
 /// `__FMODE_EXEC` in the flags of an open: the kernel opens the file to execute it.
 const FMODE_EXEC: i32 = 0o40;
-
-/// The permission bits of a mode, set-id and sticky bits included.
-pub(crate) const fn permissions(mode: u32) -> u16 {
-    (mode & 0o7777) as u16
-}
 
 /// What open(2) asks for.
 pub(crate) fn open_flags(flags: i32) -> (Access, OpenFlags) {
@@ -50,16 +45,6 @@ pub(crate) fn write_way(pages: bool, flags: i32) -> WriteWay {
     }
 }
 
-/// What a lock excludes.
-pub(crate) const fn lock_kind(kind: i32) -> Result<LockKind, Errno> {
-    match kind {
-        libc::F_RDLCK => Ok(LockKind::Shared),
-        libc::F_WRLCK => Ok(LockKind::Exclusive),
-        libc::F_UNLCK => Ok(LockKind::Unlock),
-        _ => Err(Errno::Inval),
-    }
-}
-
 /// The kernel's last offset means the end of any file.
 pub(crate) const fn lock_range(start: u64, end: u64) -> LockRange {
     LockRange { start, end: if end >= i64::MAX as u64 { u64::MAX } else { end } }
@@ -88,15 +73,6 @@ pub(crate) const fn xattr_mode(flags: i32) -> Result<SetXattrMode, Errno> {
         0 => Ok(SetXattrMode::Any),
         libc::XATTR_CREATE => Ok(SetXattrMode::Create),
         libc::XATTR_REPLACE => Ok(SetXattrMode::Replace),
-        _ => Err(Errno::Inval),
-    }
-}
-
-/// What lseek(2) looks for; the kernel answers all else by itself.
-pub(crate) const fn seek_whence(whence: i32) -> Result<SeekWhence, Errno> {
-    match whence {
-        libc::SEEK_DATA => Ok(SeekWhence::Data),
-        libc::SEEK_HOLE => Ok(SeekWhence::Hole),
         _ => Err(Errno::Inval),
     }
 }
@@ -130,6 +106,5 @@ mod tests {
     fn a_lock_to_the_end_has_no_end() {
         assert_eq!(lock_range(5, i64::MAX as u64), LockRange { start: 5, end: u64::MAX });
         assert_eq!(lock_range(5, 9), LockRange { start: 5, end: 9 });
-        assert_eq!(lock_kind(77), Err(Errno::Inval));
     }
 }

@@ -1,6 +1,6 @@
 //! Notices to the kernel: a `struct fuse_out_header` of <linux/fuse.h> whose `unique` is 0, and what the notice is about.
 //!
-//! Not by fuser: it does not say whether the kernel has what the notice is about, and does not know `FUSE_EXPIRE_ONLY`.
+//! Not by fuser: it does not say whether the kernel has what the notice is about, and the guardian has no session.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -170,18 +170,19 @@ impl Reply<Opened> for OpenReply<fuser::ReplyOpen> {
 
 impl Reply<((Attr, Believed), Opened)> for OpenReply<fuser::ReplyCreate> {
     fn succeed(self, ((attr, believed), opened): ((Attr, Believed), Opened)) {
-        let time = believed.both();
         let (handle, attr) = (FileHandle(opened.fh.0), file_attr(&attr));
         let id = self.passthrough.pass(&opened, |file| self.reply.open_backing(file));
         match id {
             Some((id, flags)) => {
+                let time = believed.both();
                 self.reply.created_passthrough(&time, &attr, GENERATION, handle, flags, &id);
             }
             None => {
                 self.read_ahead.opens(self.opener);
                 let parallel = flags(opened.keeps) & FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
                 let direct = FopenFlags::FOPEN_DIRECT_IO | parallel;
-                self.reply.created(&time, &attr, GENERATION, handle, direct);
+                let Believed { attr: time, name } = believed;
+                self.reply.created_with_ttls(&time, &name, &attr, GENERATION, handle, direct);
             }
         }
     }

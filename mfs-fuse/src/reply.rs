@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use fuser::{FileAttr, FileHandle, FileType, Generation, INodeNo, TimeOrNow};
+use fuser::{FileAttr, FileHandle, FileType, Generation, INodeNo, LockType, TimeOrNow};
 use mfs::telemetry::metrics::MOUNT_REQUESTS_FAILED;
 use mfs::types::op::{HeldLock, LockKind};
 use mfs::types::{Attr, Errno, FileKind, InodeNo, LockOwner, SetTime, StatFs, Timestamp};
@@ -13,7 +13,7 @@ use crate::escort::Company;
 use crate::fs::handle_map::Fh;
 use crate::fs::inode_map::InodeMap;
 use crate::fs::process::Asker;
-use crate::fs::{AttributedPage, Believed, Named, OpenedDirectory, Page, PrimingPage};
+use crate::fs::{AttributedPage, Believed, Found, Named, OpenedDirectory, Page, PrimingPage};
 
 /// How long the kernel may believe an answer of which no lease says that it stays true, not at all.
 pub(crate) const TTL: Duration = Duration::ZERO;
@@ -111,7 +111,7 @@ replies! {
         s.blocks, s.blocks_free, s.blocks_available, s.files, s.files_free, s.block_size,
         s.name_max, s.fragment_size,
     );
-    fuser::ReplyLseek, u64, |self, offset| self.offset(i64::try_from(offset).unwrap_or(i64::MAX));
+    fuser::ReplyLseek, u64, |self, offset| self.offset(offset.min(i64::MAX as u64));
     fuser::ReplyLock, HeldLock, |self, lock| {
         let (start, end) = (lock.range.start, lock.range.end.min(i64::MAX as u64));
         self.locked(start, end, lock_type(lock.kind), lock.pid.cast_unsigned());
@@ -149,6 +149,20 @@ impl Reply<u32> for fuser::ReplyWrite {
 
     fn bytes(size: &u32) -> usize {
         *size as usize
+    }
+}
+
+impl Reply<u64> for fuser::ReplyCopyFileRange {
+    fn succeed(self, length: u64) {
+        self.copied(length);
+    }
+
+    fn fail(self, errno: fuser::Errno) {
+        self.error(errno);
+    }
+
+    fn bytes(length: &u64) -> usize {
+        usize::try_from(*length).unwrap_or(usize::MAX)
     }
 }
 
@@ -232,19 +246,34 @@ fn add_found(
     reply: &mut fuser::ReplyDirectoryPlus,
     name: &[u8],
     offset: u64,
-    (attr, time): &(Attr, Duration),
+    found: &Found,
 ) -> bool {
     use std::os::unix::ffi::OsStrExt;
-    let (name, attr) = (std::ffi::OsStr::from_bytes(name), file_attr(attr));
-    reply.add(attr.ino, offset, name, time, &attr, GENERATION)
+    let name = std::ffi::OsStr::from_bytes(name);
+    match found {
+        Found::Counted(attr, time) => {
+            reply.add_with_ttls(offset, name, &time.attr, &time.name, &file_attr(attr), GENERATION)
+        }
+        Found::Name(ino, kind) => {
+            reply.add_without_attr(INodeNo(ino.get()), offset, file_type(*kind), name)
+        }
+    }
 }
 
-/// The kernel's word for a kind of lock.
-pub(crate) const fn lock_type(kind: LockKind) -> i32 {
+const fn lock_type(kind: LockKind) -> LockType {
     match kind {
-        LockKind::Shared => libc::F_RDLCK,
-        LockKind::Exclusive => libc::F_WRLCK,
-        LockKind::Unlock => libc::F_UNLCK,
+        LockKind::Shared => LockType::Read,
+        LockKind::Exclusive => LockType::Write,
+        LockKind::Unlock => LockType::Unlock,
+    }
+}
+
+/// A kind of lock from the kernel.
+pub(crate) const fn lock_kind(kind: LockType) -> LockKind {
+    match kind {
+        LockType::Read => LockKind::Shared,
+        LockType::Write => LockKind::Exclusive,
+        LockType::Unlock => LockKind::Unlock,
     }
 }
 
@@ -281,9 +310,24 @@ const fn file_type(kind: FileKind) -> FileType {
     }
 }
 
+/// A kind of file from the kernel.
+pub(crate) const fn file_kind(kind: FileType) -> FileKind {
+    match kind {
+        FileType::RegularFile => FileKind::Regular,
+        FileType::Directory => FileKind::Directory,
+        FileType::Symlink => FileKind::Symlink,
+        FileType::NamedPipe => FileKind::Fifo,
+        FileType::Socket => FileKind::Socket,
+        FileType::CharDevice => FileKind::CharDevice,
+        FileType::BlockDevice => FileKind::BlockDevice,
+    }
+}
+
 /// Who asks.
 pub(crate) fn asker(request: &fuser::Request) -> Asker {
-    Asker { uid: request.uid(), gid: request.gid(), tid: request.pid() }
+    // The kernel leaves them out on mounts with ALLOW_IDMAP alone (`caps`); then nobody would be let do anything.
+    let [uid, gid] = [request.uid(), request.gid()].map(|id| id.unwrap_or(u32::MAX));
+    Asker { uid, gid, tid: request.pid() }
 }
 
 /// A number from the kernel.
@@ -323,22 +367,15 @@ fn system_time(time: Timestamp) -> SystemTime {
         .unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
-/// A time as fuser hands it in. Before 1970 fuser 0.18 subtracts the nanoseconds that it should add, so the
-/// distance to the epoch holds seconds and nanoseconds as the kernel sent them.
+/// A time as the kernel has it: the nanoseconds count forwards, also before 1970.
 fn timestamp(time: SystemTime) -> Timestamp {
-    match time.duration_since(SystemTime::UNIX_EPOCH) {
-        Ok(after) => Timestamp {
-            seconds: i64::try_from(after.as_secs()).unwrap_or(i64::MAX),
-            nanos: after.subsec_nanos(),
-        },
-        Err(before) => {
-            let distance = before.duration();
-            Timestamp {
-                seconds: i64::try_from(distance.as_secs()).map_or(i64::MIN, |s| -s),
-                nanos: distance.subsec_nanos(),
-            }
-        }
-    }
+    const SECOND: i128 = 1_000_000_000;
+    let nanos = match time.duration_since(SystemTime::UNIX_EPOCH) {
+        Ok(after) => after.as_nanos().cast_signed(),
+        Err(before) => -before.duration().as_nanos().cast_signed(),
+    };
+    // Both fit: a `SystemTime` is made of such.
+    Timestamp { seconds: nanos.div_euclid(SECOND) as i64, nanos: nanos.rem_euclid(SECOND) as u32 }
 }
 
 /// The kernel's 32-bit form of a device number (`new_encode_dev`).
@@ -368,9 +405,7 @@ mod tests {
         let time = Timestamp { seconds: -2, nanos: 500_000_000 };
         let distance = SystemTime::UNIX_EPOCH.duration_since(system_time(time)).unwrap();
         assert_eq!(distance, Duration::from_millis(1_500));
-        // As fuser 0.18 decodes (-2 s, 500,000,000 ns).
-        let decoded = SystemTime::UNIX_EPOCH - Duration::new(2, 500_000_000);
-        assert_eq!(timestamp(decoded), time);
+        assert_eq!(timestamp(system_time(time)), time);
         let later = SystemTime::UNIX_EPOCH + Duration::new(7, 9);
         assert_eq!(timestamp(later), Timestamp { seconds: 7, nanos: 9 });
         let extreme = Timestamp { seconds: i64::MAX, nanos: 0 };

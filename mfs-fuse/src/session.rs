@@ -24,12 +24,10 @@ use crate::contain::Contained;
 use crate::escort::Escort;
 use crate::fs::inode_map::InodeMap;
 use crate::fs::pages::{PageCache, Taken};
-use crate::fs::turns::Turns;
 use crate::fs::{MountedFs, NameCache};
 use crate::guardian::{Guardian, Table};
 use crate::notice;
 use crate::own_mount::OwnMount;
-use crate::passthrough::Passthrough;
 use crate::port::Port;
 use crate::readers::Readers;
 use crate::request_size::{self, MAX_READ};
@@ -236,13 +234,9 @@ impl KernelMount {
         // Of a backing file the kernel knows only how the program opened it, not how the mount wants it.
         let sync = place.flags.contains(MountFlags::SYNCHRONOUS);
         let port = Port {
-            fs,
-            runtime,
-            turns: Turns::new(MIN_READERS / 2),
-            passthrough: Arc::new(Passthrough::default()),
-            read_ahead: Arc::default(),
             stack_depth: if place.backing_files && !sync { STACK_DEPTH } else { 0 },
             always: if sync { OpenFlags::SYNC | OpenFlags::DSYNC } else { OpenFlags::empty() },
+            ..Port::new(fs, runtime, MIN_READERS / 2)
         };
         let (fs, passthrough) = (Arc::clone(&port.fs), Arc::clone(&port.passthrough));
         let (read_ahead, mut notices) = (Arc::clone(&port.read_ahead), None);
@@ -316,13 +310,7 @@ impl KernelMount {
     /// # Errors
     /// The kernel broke off the session.
     pub fn wait(self) -> io::Result<()> {
-        let ended = self.readers.join();
-        match ended.unwrap_or_else(|_| Err(io::Error::other("a reader thread panicked"))) {
-            // So ends, instead of with ENODEV, a thread that was just taking a request when the mount went
-            // (fs/fuse/dev.c, `fuse_dev_do_read`).
-            Err(error) if error.raw_os_error() == Some(libc::ECONNABORTED) => Ok(()),
-            ended => ended,
-        }
+        self.readers.join().unwrap_or_else(|_| Err(io::Error::other("a reader thread panicked")))
     }
 
     /// Where it is mounted, and its /dev/fuse.
@@ -389,15 +377,7 @@ mod tests {
             (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
         let fs = MountedFs::new(Terms { timeo: Duration::from_secs(20), hard: false });
         let inodes = Arc::clone(&fs.inodes);
-        let port = Port {
-            fs,
-            runtime: runtime.handle().clone(),
-            turns: Turns::new(1),
-            passthrough: Arc::new(Passthrough::default()),
-            read_ahead: Arc::default(),
-            stack_depth: 0,
-            always: OpenFlags::empty(),
-        };
+        let port = Port::new(fs, runtime.handle().clone(), 1);
         let place = Place {
             source: OsStr::new("mfs-session-test"),
             mountpoint: dir.path(),

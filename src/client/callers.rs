@@ -1,6 +1,6 @@
 //! `Callers`: those who have waited for a while, and whether they still want to.
 //!
-//! Whether a caller has a signal pending is read from `/proc`. Read where requests are answered, 200 callers
+//! Whether a caller is killed is read from `/proc`. Read where requests are answered, 200 callers
 //! that wait for one node would stand, five times a second, in the way of those that ask another. So one task
 //! asks for all of them, on a thread for what may block, and seldom enough that it stays a small part of a
 //! processor however many there are.
@@ -17,9 +17,11 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::patience::Interrupted;
 use crate::sync::Mutex;
+use crate::types::op::LockKind;
 
 /// A caller is first asked when it has waited this long, and then about as often.
 const FIRST: Duration = Duration::from_millis(200);
@@ -59,6 +61,14 @@ struct Watched {
     is_asked: bool,
 }
 
+/// A request for a lock.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempt {
+    pub(super) kind: LockKind,
+    /// At its server, since the lock was found held.
+    pub(super) waits: bool,
+}
+
 /// One caller; gone when nobody listens any more.
 struct Watch {
     interrupted: Interrupted,
@@ -78,6 +88,20 @@ impl Callers {
             // The runtime ends, and all that waits on it; or the caller cannot be asked.
             pending().await
         }
+    }
+
+    /// Ends when a signal makes its caller give up this request for a lock; never without one.
+    ///
+    /// What is granted after that is undone. A first attempt has a moment, so that who gets signals all the time gets a free lock all the
+    /// same. One for a shared lock is not given up: it may replace an exclusive one, which could not be had again.
+    pub(super) async fn signalled(&self, signal: Option<(&CancellationToken, Attempt)>) {
+        let Some((signal, attempt)) = signal else { return pending().await };
+        match attempt {
+            Attempt { waits: true, .. } => {}
+            Attempt { kind: LockKind::Exclusive, .. } => self.waited(FIRST).await,
+            Attempt { kind: LockKind::Shared | LockKind::Unlock, .. } => pending().await,
+        }
+        signal.cancelled().await;
     }
 
     /// Ends when `time` is over, or up to a tick later.

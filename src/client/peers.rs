@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::Patience;
-use super::callers::Callers;
+use super::callers::{Attempt, Callers};
 use super::driver::{Command, Driver};
 use super::lane::Greeting;
 use super::late::{Finality, Late, LateTeller};
@@ -308,6 +308,18 @@ impl Peers {
         limit: Option<Duration>,
     ) -> Answered<Outcome> {
         let id = door.ids.draw();
+        let attempt = match &ask {
+            Ask::Operation(Operation::SetLock(set)) => {
+                Some(Attempt { kind: set.kind, waits: set.wait })
+            }
+            Ask::Operation(_) | Ask::Root => None,
+        };
+        let gives_up = async {
+            tokio::select! {
+                () = self.callers.interrupted(patience.interrupted.as_ref()) => {}
+                () = self.callers.signalled(patience.signal.as_ref().zip(attempt)) => {}
+            }
+        };
         let may_insist = limit.is_some() && patience.insists.is_some();
         let submission =
             Submission { id, caller: Arc::clone(caller), ask, patience: limit, may_insist };
@@ -327,7 +339,7 @@ impl Peers {
                 waiting.answered = true;
                 result.unwrap_or(Answered::without(Err(Errno::HostDown)))
             }
-            () = self.callers.interrupted(patience.interrupted.as_ref()) => {
+            () = gives_up => {
                 let (teller, late) = Late::new();
                 waiting.teller = Some(teller);
                 Answered { finality: Finality::Late(late), ..Answered::without(Err(Errno::Intr)) }

@@ -17,8 +17,8 @@ use tracing_subscriber::{EnvFilter, fmt};
 pub const DEFAULT_FILTER: &str =
     "info,h2=warn,hyper=warn,tonic=warn,tower=warn,rustls=warn,foca=warn";
 
-/// What fuser logs as an error when the kernel waits no more for an answer, as when a request that was interrupted has
-/// ended meanwhile. Nothing is wrong then (Documentation/filesystems/fuse, "Interrupting filesystem operations").
+/// What fuser logs as an error when the kernel waits no more for an answer, as after `umount -f`. Nothing is wrong then
+/// (fs/fuse/dev.c, `fuse_dev_do_write`).
 const UNAWAITED: &str = "Failed to send FUSE reply: No such file or directory";
 
 /// Leaves out [`UNAWAITED`]; a filter by module would hide the other errors of answers with it.

@@ -1,5 +1,7 @@
 //! Callers of which `/proc` does not show what it shows of others.
 
+use std::process::Command;
+
 use mfs_tests::{Node, Setup};
 
 fn run(node: Node<'_>, program: &str) {
@@ -16,6 +18,21 @@ fn io_uring_sees_the_time_of_a_directory_in_which_a_file_is_made_later() {
 #[test]
 fn a_process_stops_while_its_second_thread_waits_for_a_lock() {
     Setup::nodes(2).up().nodes().for_each(|node| run(node, "stops_a_waiter"));
+}
+
+#[test]
+fn a_debugger_stops_who_waits_for_a_lock_and_he_waits_on() {
+    Setup::nodes(2).up().nodes().for_each(|node| run(node, "traces_a_waiter"));
+}
+
+#[test]
+fn who_cannot_be_seen_has_both_families_of_locks_and_is_interrupted() {
+    for node in Setup::nodes(2).up().nodes() {
+        let mut outside = Command::new("timeout");
+        outside.args(["-s", "KILL", "60", "python3", "-c", include_str!("callers.py")]);
+        let status = outside.arg("locks_unseen").arg(node.path("/mfs/n2/data")).status();
+        assert!(status.expect("there is timeout(1)").success(), "through {}", node.name());
+    }
 }
 
 #[test]

@@ -237,3 +237,44 @@ fn locks_that_a_child_has_taken_go_along() {
     assert!(job.wait().expect("it is a child").success());
     eventually("they are free", LONG, || free(n2, "whole", "-x") && free(n1, "shared", "-x"));
 }
+
+/// The waits are interrupted, and begin anew where the job goes on. CRIU stops one process after the other, and has ten seconds for all.
+#[test]
+fn a_job_moves_while_it_waits_for_a_lock() {
+    let cluster = Setup::nodes(2).up();
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
+    // Not by the module, which would try again after EINTR.
+    let program = "import ctypes, fcntl, os, sys
+libc = ctypes.CDLL(None); own = os.open('own', os.O_RDWR); fcntl.lockf(own, fcntl.LOCK_EX)
+for _ in range(64):
+    if os.fork() == 0:
+        wanted = os.open('wanted', os.O_RDWR)
+        taken = libc.flock(wanted, fcntl.LOCK_EX) if sys.argv[1] == 'flock' else libc.lockf(wanted, os.F_LOCK, 0)
+        os._exit(taken != 0 or not os.path.exists('given'))
+assert [os.wait()[1] for _ in range(64)] == [0] * 64";
+    for (job, call) in [("n1.1", "flock"), ("n1.2", "lockf")] {
+        let place = format!("/data/{call}");
+        n1.run(&format!("mkdir -p {place} && cd {place} && touch own wanted"));
+        std::fs::write(n1.path("/data/waiter.py"), program).expect("the node has a disk");
+        let holder = format!(
+            "import fcntl, os
+os.chdir('{place}'); file = open('wanted', 'r+'); fcntl.{call}(file, fcntl.LOCK_EX)
+print('begun', flush=True); input(); open('given', 'w').close()"
+        );
+        let line = format!("cd {place} && exec mfs run -n n1 -- python3 ../waiter.py {call}");
+        let mut waiter = None;
+        n1.run_paused(&holder, &[], || {
+            waiter = n1.command("sh").args(["-c", &line]).spawn().ok();
+            for (here, target) in [(n1, "n2"), (n2, "n1")] {
+                let waiting = || here.mount_figures()["mfs_mount_requests_waiting"].as_u64();
+                eventually("all wait", LONG, || waiting() >= Some(64));
+                n1.run(&format!("mfs migrate {job} {target}"));
+                let take =
+                    "import fcntl; fcntl.lockf(open('own', 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB)";
+                let refused = n1.refused(&format!("cd {place} && python3 -c \"{take}\""));
+                assert!(refused.contains("BlockingIOError"), "{refused}");
+            }
+        });
+        assert!(waiter.expect("mfs lab exec starts").wait().expect("it is a child").success());
+    }
+}

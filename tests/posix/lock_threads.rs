@@ -9,6 +9,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
         a_lock_granted_after_a_close_goes_with_the_next,
     ),
     ("a_signal_interrupts_one_thread", a_signal_interrupts_one_thread),
+    ("so_does_one_that_the_first_thread_blocks", so_does_one_that_the_first_thread_blocks),
     ("an_append_only_file_is_locked", an_append_only_file_is_locked),
 ];
 
@@ -87,6 +88,23 @@ for thread in threads: thread.join()
 print(told)"
     ));
     assert_eq!(said, "[0, 0, 0, 0]");
+}
+
+/// Which thread the kernel has chosen for it nothing in `/proc` tells.
+fn so_does_one_that_the_first_thread_blocks(place: &Place<'_>) {
+    let said = place.python(&format!(
+        "{TOOLS}
+RESTART, nothing = 0x10000000, ctypes.cast(libc.getpid, ctypes.c_void_p).value
+assert libc.sigaction(signal.SIGUSR1, struct.pack('P128xiP', nothing, RESTART, 0), None) == 0
+release, fd, told = holder(), os.open('f', os.O_RDWR), []
+threads = [begin(lambda byte: told.append(lock(fd, fcntl.F_SETLKW, byte, 1)), byte) for byte in range(6)]
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+for _ in range(12): time.sleep(0.07); os.kill(os.getpid(), signal.SIGUSR1)
+release()
+for thread in threads: thread.join()
+print(told)"
+    ));
+    assert_eq!(said, "[0, 0, 0, 0, 0, 0]");
 }
 
 fn an_append_only_file_is_locked(place: &Place<'_>) {

@@ -13,14 +13,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::pin::Pin;
 use std::task::Poll;
-use std::time::SystemTime;
 
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, FileHandle, INodeNo, IoctlFlags, KernelConfig,
-    LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyBmap,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
-    ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
-    TimeOrNow, WriteFlags,
+    AccessFlags, CopyFileRangeFlags, FallocateFlags, FileHandle, FileType, INodeNo, IoctlFlags,
+    KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, PollEvents, PollNotifier,
+    RenameFlags, ReplyAttr, ReplyBmap, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId,
+    SecurityContext, SetAttr, StatxMask, Whence, WriteFlags, XattrFlags,
 };
 use mfs::types::Errno;
 
@@ -80,32 +80,44 @@ impl<F: fuser::Filesystem> fuser::Filesystem for Contained<F> {
         self.0.init(request, config)
     }
 
-    fn destroy(&mut self) {
+    fn destroy(&self) {
         self.0.destroy();
+    }
+
+    /// Not by [`Readers::serve`]: it may be called on a thread of fuser's that reads no requests.
+    fn interrupt(&self, request: &Request, of: RequestId) -> Result<(), fuser::Errno> {
+        let mut answer = Ok(());
+        at_the_reader("interrupt", || answer = self.0.interrupt(request, of));
+        answer
     }
 
     contained! {
         lookup(parent: INodeNo, name: &OsStr, reply: ReplyEntry);
         forget(ino: INodeNo, lookups: u64);
         getattr(ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr);
-        setattr(
-            ino: INodeNo, mode: Option<u32>, uid: Option<u32>, gid: Option<u32>, size: Option<u64>,
-            atime: Option<TimeOrNow>, mtime: Option<TimeOrNow>, ctime: Option<SystemTime>,
-            fh: Option<FileHandle>, crtime: Option<SystemTime>, chgtime: Option<SystemTime>,
-            bkuptime: Option<SystemTime>, flags: Option<BsdFileFlags>, reply: ReplyAttr
-        );
+        statx(ino: INodeNo, fh: Option<FileHandle>, mask: StatxMask, reply: ReplyStatx);
+        setattr(ino: INodeNo, set: SetAttr, fh: Option<FileHandle>, demotes: bool, reply: ReplyAttr);
         readlink(ino: INodeNo, reply: ReplyData);
-        mknod(parent: INodeNo, name: &OsStr, mode: u32, umask: u32, rdev: u32, reply: ReplyEntry);
-        mkdir(parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry);
+        mknod(
+            parent: INodeNo, name: &OsStr, kind: FileType, mode: Mode, umask: Mode, rdev: u32,
+            owner: Owner, labels: &[SecurityContext<'_>], reply: ReplyEntry
+        );
+        mkdir(
+            parent: INodeNo, name: &OsStr, mode: Mode, umask: Mode, owner: Owner,
+            labels: &[SecurityContext<'_>], reply: ReplyEntry
+        );
         unlink(parent: INodeNo, name: &OsStr, reply: ReplyEmpty);
         rmdir(parent: INodeNo, name: &OsStr, reply: ReplyEmpty);
-        symlink(parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry);
+        symlink(
+            parent: INodeNo, name: &OsStr, target: &Path, owner: Owner,
+            labels: &[SecurityContext<'_>], reply: ReplyEntry
+        );
         rename(
             parent: INodeNo, name: &OsStr, new_parent: INodeNo, new_name: &OsStr,
-            flags: RenameFlags, reply: ReplyEmpty
+            flags: RenameFlags, owner: Option<Owner>, reply: ReplyEmpty
         );
         link(ino: INodeNo, new_parent: INodeNo, new_name: &OsStr, reply: ReplyEntry);
-        open(ino: INodeNo, flags: OpenFlags, reply: ReplyOpen);
+        open(ino: INodeNo, flags: OpenFlags, demotes: bool, reply: ReplyOpen);
         read(
             ino: INodeNo, fh: FileHandle, offset: u64, size: u32, flags: OpenFlags,
             owner: Option<LockOwner>, reply: ReplyData
@@ -127,40 +139,52 @@ impl<F: fuser::Filesystem> fuser::Filesystem for Contained<F> {
         fsyncdir(ino: INodeNo, fh: FileHandle, data_only: bool, reply: ReplyEmpty);
         statfs(ino: INodeNo, reply: ReplyStatfs);
         setxattr(
-            ino: INodeNo, name: &OsStr, value: &[u8], flags: i32, position: u32, reply: ReplyEmpty
+            ino: INodeNo, name: &OsStr, value: &[u8], flags: XattrFlags, position: u32,
+            demotes: bool, reply: ReplyEmpty
         );
         getxattr(ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr);
         listxattr(ino: INodeNo, size: u32, reply: ReplyXattr);
         removexattr(ino: INodeNo, name: &OsStr, reply: ReplyEmpty);
         access(ino: INodeNo, mask: AccessFlags, reply: ReplyEmpty);
         create(
-            parent: INodeNo, name: &OsStr, mode: u32, umask: u32, flags: i32, reply: ReplyCreate
+            parent: INodeNo, name: &OsStr, mode: Mode, umask: Mode, flags: OpenFlags, demotes: bool,
+            owner: Owner, labels: &[SecurityContext<'_>], reply: ReplyCreate
+        );
+        tmpfile(
+            parent: INodeNo, mode: Mode, umask: Mode, flags: OpenFlags, demotes: bool, owner: Owner,
+            labels: &[SecurityContext<'_>], reply: ReplyCreate
         );
         getlk(
-            ino: INodeNo, fh: FileHandle, owner: LockOwner, start: u64, end: u64, kind: i32,
-            pid: u32, reply: ReplyLock
+            ino: INodeNo, fh: FileHandle, owner: LockOwner, start: u64, end: u64, kind: LockType,
+            reply: ReplyLock
         );
         setlk(
-            ino: INodeNo, fh: FileHandle, owner: LockOwner, start: u64, end: u64, kind: i32,
+            ino: INodeNo, fh: FileHandle, owner: LockOwner, start: u64, end: u64, kind: LockType,
             pid: u32, sleep: bool, reply: ReplyEmpty
         );
+        flock(
+            ino: INodeNo, fh: FileHandle, owner: LockOwner, kind: LockType, pid: u32, sleep: bool,
+            reply: ReplyEmpty
+        );
+        syncfs(ino: INodeNo, reply: ReplyEmpty);
         bmap(ino: INodeNo, block_size: u32, index: u64, reply: ReplyBmap);
         ioctl(
             ino: INodeNo, fh: FileHandle, flags: IoctlFlags, command: u32, input: &[u8],
             output_size: u32, reply: ReplyIoctl
         );
         poll(
-            ino: INodeNo, fh: FileHandle, notifier: PollNotifier, events: PollEvents,
-            flags: PollFlags, reply: ReplyPoll
+            ino: INodeNo, fh: FileHandle, events: PollEvents, notifier: Option<PollNotifier>,
+            reply: ReplyPoll
         );
         fallocate(
-            ino: INodeNo, fh: FileHandle, offset: u64, length: u64, mode: i32, reply: ReplyEmpty
+            ino: INodeNo, fh: FileHandle, offset: u64, length: u64, mode: FallocateFlags,
+            reply: ReplyEmpty
         );
-        lseek(ino: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek);
+        lseek(ino: INodeNo, fh: FileHandle, offset: u64, whence: Whence, reply: ReplyLseek);
         copy_file_range(
             source_ino: INodeNo, source: FileHandle, source_offset: u64, target_ino: INodeNo,
             target: FileHandle, target_offset: u64, length: u64, flags: CopyFileRangeFlags,
-            reply: ReplyWrite
+            reply: ReplyCopyFileRange
         );
     }
 }

@@ -13,9 +13,7 @@ use rustix::mount::MountFlags;
 use tracing::field::{Field, Visit};
 
 use super::*;
-use crate::fs::turns::Turns;
 use crate::fs::{MountedFs, Terms};
-use crate::passthrough::Passthrough;
 use crate::port::Port;
 use crate::reply::{Reply, XattrReply};
 use crate::session::{self, KernelMount, Place};
@@ -150,15 +148,8 @@ impl Mounted {
         assert!(can_mount, "a real mount needs root and /dev/fuse: run it by scripts/test");
         let dir = tempfile::Builder::new().prefix("mfs-contain-").tempdir().expect("a directory");
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        let port = Port {
-            fs: MountedFs::new(Terms { timeo: Duration::from_secs(20), hard: false }),
-            runtime: runtime.handle().clone(),
-            turns: Turns::new(1),
-            passthrough: Arc::new(Passthrough::default()),
-            read_ahead: Arc::default(),
-            stack_depth: 0,
-            always: mfs::types::OpenFlags::empty(),
-        };
+        let fs = MountedFs::new(Terms { timeo: Duration::from_secs(20), hard: false });
+        let port = Port::new(fs, runtime.handle().clone(), 1);
         let place = Place {
             source: OsStr::new("mfs-contain-test"),
             mountpoint: dir.path(),

@@ -7,7 +7,8 @@
 //! takes a third as long as such a request. Nothing of the program is changed.
 //!
 //! A lowered thread may starve. Invariant: threads are pinned or lowered only between [`Escort::allow`] and the return of
-//! [`Escort::end`]. All that time another reader keeps watch, who ends it when no request is read for a moment.
+//! [`Escort::end`]. All that time another reader keeps watch, who ends it when no request is read for a moment. (But for the thread by
+//! which fuser repeats an interrupt that has overtaken its request: it is born as its reader is, and ends a second after its last work.)
 //!
 //! Lock order: `Escort::state` is a leaf. A lowered thread may hold it, or any other lock, so [`Escort::end`] takes no other.
 

@@ -11,12 +11,10 @@
 //! seen of them it may not believe, and would look up again.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use mfs::clock::since_boot;
 use mfs::types::op::Entry;
-use mfs::types::{Attr, Errno, FileId, FileKind, FileName, InodeNo, NodeId};
+use mfs::types::{Attr, Errno, FileKind, FileName, InodeNo, NodeId};
 
 use super::ahead::Missed;
 use super::cache::Reached;
@@ -24,7 +22,7 @@ use super::handle_map::Fh;
 use super::inode_map::Subject;
 use super::listing::{Page, PageEntry};
 use super::process::Asker;
-use super::{MountedFs, Request};
+use super::{Believed, MountedFs, Request};
 
 /// A stretch of a directory that is given to the kernel with attributes.
 #[derive(Debug)]
@@ -39,8 +37,14 @@ pub struct AttributedPage {
     last: Option<u64>,
 }
 
-/// What an entry leads to, counted as looked up, and how long the kernel may believe it.
-pub(super) type Found = (Attr, Duration);
+/// What the kernel is told of an entry.
+#[derive(Debug)]
+pub enum Found {
+    /// What it leads to, counted as looked up, and how long the kernel may believe that.
+    Counted(Attr, Believed),
+    /// The number that programs see, and its kind. The kernel takes nothing in, and keeps what it has by that name.
+    Name(InodeNo, FileKind),
+}
 
 // === impl MountedFs ===
 
@@ -82,10 +86,10 @@ impl MountedFs {
                     continue;
                 }
                 page.first = match self.lookup(&Request::of(asker), ino, name).await {
-                    Ok((attr, believed)) => Some((attr, believed.both())),
+                    Ok((attr, believed)) => Some(Found::Counted(attr, believed)),
                     Err(Errno::NoEnt) => None,
                     // It has a name all the same.
-                    Err(_) => self.unknown(ino, number, kind),
+                    Err(_) => Some(Found::Name(number, kind)),
                 };
                 if page.first.is_none() {
                     page.entries.remove(0);
@@ -108,7 +112,7 @@ impl MountedFs {
     ) -> Option<Result<Found, Errno>> {
         // What is mounted on these would go if the kernel were given anything else while their home is away.
         if let Some(point) = self.known_point(parent, name) {
-            return Some(Ok((point, Duration::ZERO)));
+            return Some(Ok(Found::Counted(point, Believed::NOTHING)));
         }
         let subject = self.inodes.find(parent)?;
         let (node, file, home) = self.at_home(&subject)?;
@@ -131,10 +135,10 @@ impl MountedFs {
             let home = entry.attr.ino;
             let attr = self.admit_listed((parent, name), node, entry);
             if !is_leased {
-                return (attr, Duration::ZERO);
+                return Found::Counted(attr, Believed::NOTHING);
             }
             let (attr, believed) = self.trust((parent, name), (node, &cache), home, attr);
-            (attr, believed.both())
+            Found::Counted(attr, believed)
         }))
     }
 
@@ -184,38 +188,17 @@ impl MountedFs {
         attr
     }
 
-    /// An entry has room for one number, which programs see (`d_ino`). Where the kernel has the file under another, it gets that
-    /// with a size that no file has: then it lists the name, takes nothing in, and forgets the number (fs/fuse/readdir.c,
-    /// `fuse_direntplus_link`).
-    fn as_shown(&self, (attr, time): Found) -> Found {
-        match self.inodes.count_as_shown(attr.ino) {
-            Some(ino) => (Attr { ino, size: u64::MAX, ..attr }, Duration::ZERO),
-            None => (attr, time),
-        }
-    }
-
     /// Gives the kernel an entry by `take`, which says if there is no room for it. Whether there was; else it is not counted.
-    pub(super) fn offer(&self, found: Found, take: impl FnOnce(&Found) -> bool) -> bool {
-        let found = self.as_shown(found);
-        let is_full = take(&found);
-        if is_full {
-            self.inodes.forget(found.0.ino, 1);
+    pub(super) fn offer(&self, found: &Found, take: impl FnOnce(&Found) -> bool) -> bool {
+        let Found::Counted(attr, _) = found else { return !take(found) };
+        // An entry has room for one number, which programs see (`d_ino`); the kernel may have the file under another.
+        let shown = self.inodes.shown(attr.ino);
+        let is_shown = shown == attr.ino;
+        let is_full = if is_shown { take(found) } else { take(&Found::Name(shown, attr.kind)) };
+        if is_full || !is_shown {
+            self.inodes.forget(attr.ino, 1);
         }
         !is_full
-    }
-
-    /// What stands for a file that only its name is known of. The kernel must not take it in (see [`Self::as_shown`]): it would
-    /// drop the name that it has for others, with their working directories and what is mounted there.
-    fn unknown(&self, parent: InodeNo, home: InodeNo, kind: FileKind) -> Option<Found> {
-        let (Subject::File { node, .. } | Subject::NodeRoot(node)) = self.inodes.find(parent)?
-        else {
-            return None;
-        };
-        let file = FileId::from_bytes(Bytes::copy_from_slice(&home.get().to_ne_bytes()))?;
-        let subject = Subject::File { node, file, home };
-        let ino = self.inodes.admit_beside(&subject, home);
-        let attr = Attr { ino, kind, size: u64::MAX, ..self.synthetic_attr(&Subject::Top) };
-        Some((attr, Duration::ZERO))
     }
 }
 
@@ -258,9 +241,7 @@ impl AttributedPage {
     pub fn give(mut self, mut take: impl FnMut(&[u8], u64, &Found) -> bool) {
         for (name, ino, kind, offset) in std::mem::take(&mut self.entries) {
             if is_dot(&name) {
-                // The kernel takes nothing but the number and the kind of these.
-                let attr = Attr { ino, kind, ..self.fs.synthetic_attr(&Subject::Top) };
-                if take(&name, offset, &(attr, Duration::ZERO)) {
+                if take(&name, offset, &Found::Name(ino, kind)) {
                     return;
                 }
                 continue;
@@ -270,7 +251,7 @@ impl AttributedPage {
             });
             match found {
                 Some(Ok(found)) => {
-                    if !self.fs.offer(found, |found| take(&name, offset, found)) {
+                    if !self.fs.offer(&found, |found| take(&name, offset, found)) {
                         return;
                     }
                 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mfs::client::Answered;
 use mfs::types::op::{Call, Entry};
 use mfs::types::{Caller, Errno, OpenId};
+use tokio_util::sync::CancellationToken;
 
 use super::local::Local;
 use super::process::Asker;
@@ -27,8 +28,8 @@ pub struct Origin<'a> {
     pub asker: Asker,
     /// The identity it is done with.
     pub caller: &'a Caller,
-    /// Whether any signal of the asker ends the wait, as with a lock; else only one that kills it.
-    pub on_signal: bool,
+    /// What ends a wait for a lock at any signal of the asker; else only one that kills it ends anything.
+    pub interruption: Option<&'a CancellationToken>,
 }
 
 /// How long operations wait for a node.
@@ -45,13 +46,12 @@ pub struct Terms {
 impl<'a> Origin<'a> {
     /// On behalf of this thread, until it is killed.
     pub const fn of(asker: Asker, caller: &'a Caller) -> Self {
-        Self { asker, caller, on_signal: false }
+        Self { asker, caller, interruption: None }
     }
 
-    /// What says whether he wants to wait no more.
-    pub(super) fn gives_up(&self) -> impl Fn() -> bool + use<> {
-        let (asker, on_signal) = (self.asker, self.on_signal);
-        move || if on_signal { asker.is_interrupted() } else { asker.is_killed() }
+    /// Whether he wants to wait for a lock no more.
+    pub(super) fn gives_up_lock(&self) -> bool {
+        self.interruption.is_some_and(CancellationToken::is_cancelled) || self.asker.is_killed()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use std::{fs, thread};
 
-use mfs::types::op::{LockFamily, LockHolder};
+use mfs::types::op::LockHolder;
 
 use super::call_line::{
     checks_permissions, is_of_worker, names_a_path, opens_what_is_there, system_call,
@@ -81,16 +81,15 @@ const LISTS: [i64; 2] = [libc::SYS_getdents, libc::SYS_getdents64];
 // === impl Asker ===
 
 impl Asker {
-    /// Which system call of a lock the thread is in: fuser passes on no flag that tells flock(2) from
-    /// fcntl(2). `None` if it is in neither, or that cannot be read.
-    pub fn locks_by(self) -> Option<(LockFamily, LockHolder)> {
+    /// Whose the lock of a range is that the thread asks for: no request tells an OFD lock from that of a process (fcntl(2)). `None`
+    /// if it is in another system call, or that cannot be read.
+    pub fn locks_by(self) -> Option<LockHolder> {
         const OF_DESCRIPTIONS: [u64; 2] = [libc::F_OFD_SETLK as u64, libc::F_OFD_SETLKW as u64];
         match (self.tid != 0).then(|| self.system_call())?? {
-            (libc::SYS_flock, _) => Some((LockFamily::Flock, LockHolder::Description)),
             (libc::SYS_fcntl, command) if OF_DESCRIPTIONS.contains(&command) => {
-                Some((LockFamily::Range, LockHolder::Description))
+                Some(LockHolder::Description)
             }
-            (libc::SYS_fcntl, _) => Some((LockFamily::Range, LockHolder::Process)),
+            (libc::SYS_fcntl, _) => Some(LockHolder::Process),
             _ => None,
         }
     }

@@ -1,6 +1,6 @@
 //! Programs of 32 bits, whose system calls have other numbers (arch/x86/entry/syscalls/syscall_32.tbl).
 //!
-//! `/proc/TID/syscall` does not say which numbers it shows: their flock(2) would be taken for sched_getparam(2), their write(2)
+//! `/proc/TID/syscall` does not say which numbers it shows: their fcntl(2) would be taken for getsockopt(2), their write(2)
 //! for stat(2).
 
 /// From this number on all architectures agree.
@@ -56,7 +56,6 @@ const fn native(number: i64) -> i64 {
         107 | 196 => libc::SYS_lstat,
         108 | 197 => libc::SYS_fstat,
         141 => libc::SYS_getdents,
-        143 => libc::SYS_flock,
         182 | 212 => libc::SYS_chown,
         220 => libc::SYS_getdents64,
         226 => libc::SYS_setxattr,
@@ -100,7 +99,7 @@ mod tests {
     #[test]
     fn only_the_calls_of_programs_of_32_bits_get_other_numbers() {
         let short = || Some([32_u32, 0xf7f0_0540].map(u32::to_ne_bytes).concat());
-        for (theirs, ours) in [(143, libc::SYS_flock), (437, libc::SYS_openat2), (4, OTHER)] {
+        for (theirs, ours) in [(55, libc::SYS_fcntl), (437, libc::SYS_openat2), (4, OTHER)] {
             assert_eq!(translate(format!("{theirs} {LOW}"), short), format!("{ours} {LOW}"));
         }
         let on_a_low_stack = format!("143 {LOW}");

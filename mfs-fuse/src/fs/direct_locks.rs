@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use mfs::export::Opens;
 use mfs::telemetry::metrics::MOUNT_DIRECT_OPERATIONS;
-use mfs::types::op::{GetLock, LockFamily, LockKind, LockRange, Operation, Outcome, SetLock};
-use mfs::types::{Errno, Held, LockOwner, OpenId};
+use mfs::types::op::{GetLock, LockFamily, LockKind, Operation, Outcome, SetLock};
+use mfs::types::{Errno, Held, OpenId};
 
 use super::MountedFs;
 use super::backing::{Backing, Origin};
 use super::handle_map::Fh;
 use super::home_open::HomeOpen;
 use super::local::Local;
+use super::lock::AskedLock;
 use super::process::Asker;
 use super::remote::Remote;
 
@@ -31,8 +32,7 @@ impl MountedFs {
         &self,
         asker: Asker,
         fh: Fh,
-        (owner, pid): (LockOwner, u32),
-        (kind, range): (LockKind, LockRange),
+        AskedLock { named, pid, family, kind, range }: AskedLock,
     ) -> bool {
         let Some(handle) = self.handles.find(fh) else { return false };
         let Some(open) = handle.as_open().filter(|open| open.check().is_ok()) else { return false };
@@ -41,8 +41,7 @@ impl MountedFs {
         if !local.is_unclaimed(open.home) || self.unlockings.is_taken((open.node, open.home)) {
             return false;
         }
-        let (family, by) = open.locks_by(asker, owner);
-        let owner = open.owner(fh, owner, by);
+        let (owner, by) = open.holder((asker, fh), family, named);
         let taking = asker.taking(pid, by);
         let set = SetLock { open: number, owner, family, kind, range, wait: false, taking };
         let is_at_server =
@@ -107,10 +106,9 @@ impl Local {
         if !are_missing() {
             return Ok(());
         }
-        let gives_up = origin.gives_up();
         let waiting = async {
             while are_missing() {
-                if gives_up() {
+                if origin.gives_up_lock() {
                     return Err(Errno::Intr);
                 }
                 tokio::time::sleep(PAUSE).await;

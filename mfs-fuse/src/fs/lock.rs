@@ -1,16 +1,12 @@
 //! Locks, taken on the real file at its home node.
-//!
-//! The kernel does not tell this process when a waiting caller is interrupted (fuser refuses
-//! FUSE_INTERRUPT), so a lock is waited for in slices, and between two the caller's signals are looked at.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use mfs::clock::since_boot;
-use mfs::types::op::{
-    self, HeldLock, LockFamily, LockHolder, LockKind, LockRange, OpenLock, Taking,
-};
+use mfs::types::op::{self, HeldLock, LockFamily, LockKind, LockRange, OpenLock, Taking};
 use mfs::types::{Errno, Held, InodeNo, LockOwner};
+use tokio_util::sync::CancellationToken;
 
 use super::MountedFs;
 use super::backing::Origin;
@@ -19,8 +15,8 @@ use super::pages::Key;
 use super::process::Asker;
 use super::write_behind::{attr_in, unless_killed};
 
-/// Between two attempts: an interrupted caller waits this long at most, and a lock that was not given back through this mount
-/// is found free as late. In a crowd he waits for several (`lock_waiters`).
+/// Between two attempts: a lock that was not given back through this mount is found free so late at most. In a crowd a caller
+/// waits for several (`lock_waiters`).
 const SLICE: Duration = Duration::from_millis(20);
 
 /// How long a lock that was refused is given for the opens that were closed before: the kernel hands them
@@ -29,6 +25,21 @@ const OVERTAKEN: Duration = Duration::from_millis(1);
 
 /// Longest wait for closed opens to be gone at their home.
 const SETTLED: Duration = Duration::from_secs(2);
+
+/// A lock as the kernel asks for it.
+#[derive(Debug, Clone, Copy)]
+pub struct AskedLock {
+    /// What the kernel calls its owner.
+    pub named: LockOwner,
+    /// See [`Asker::taking`].
+    pub pid: u32,
+    /// By which system call.
+    pub family: LockFamily,
+    /// What it excludes.
+    pub kind: LockKind,
+    /// Its bytes; all with flock(2).
+    pub range: LockRange,
+}
 
 // === impl MountedFs ===
 
@@ -47,26 +58,23 @@ impl MountedFs {
         let key = (open.node, open.home);
         unless_killed(asker, self.release_held_over(key, None)).await?;
         self.bring_locks_home(asker, key, kind).await?;
-        let owner = open.owner(fh, owner, LockHolder::Process);
+        let owner = open.owner(fh, owner);
         let ask = op::GetLock { open: open.bring_home(asker).await?, owner, kind, range };
         open.backing.call(&open.origin(asker), ask).await
     }
 
-    /// Takes, changes or releases a lock; with `wait` until it is granted or the caller is interrupted. `pid`: see [`Asker::taking`].
+    /// Takes, changes or releases a lock. `waiting`: whether until it is granted, and what interrupts that or the wait for its home.
     pub async fn set_lock(
         self: &Arc<Self>,
         asker: Asker,
         fh: Fh,
-        (owner, pid): (LockOwner, u32),
-        kind: LockKind,
-        range: LockRange,
-        wait: bool,
+        AskedLock { named, pid, family, kind, range }: AskedLock,
+        waiting: (bool, &CancellationToken),
     ) -> Result<(), Errno> {
         let handle = self.handle(asker, fh).await?;
         let open = handle.as_open().ok_or(Errno::BadF)?;
-        let (family, by) = open.locks_by(asker, owner);
-        let (owner, taking) = (open.owner(fh, owner, by), asker.taking(pid, by));
-        let lock = Held { owner, family, kind, range, taking };
+        let (owner, by) = open.holder((asker, fh), family, named);
+        let lock = Held { owner, family, kind, range, taking: asker.taking(pid, by) };
         if family == LockFamily::Range || open.writes_behind {
             Self::know_job(open, asker);
         }
@@ -74,7 +82,7 @@ impl MountedFs {
             return Ok(());
         }
         if family == LockFamily::Flock {
-            return self.flock_there(asker, open, lock, wait).await;
+            return self.flock_there(asker, open, lock, waiting).await;
         }
         if self.hold_over(&handle, lock) {
             return Ok(());
@@ -85,7 +93,7 @@ impl MountedFs {
             let whose = (kind != LockKind::Exclusive).then_some(owner);
             unless_killed(asker, self.release_held_over(key, whose)).await?;
             self.bring_locks_home(asker, key, kind).await?;
-            self.set_lock_there(asker, open, lock, wait).await
+            self.set_lock_there(asker, open, lock, waiting).await
         };
         let done = done.await;
         self.held_over.pace.end(since_boot(), key, owner);
@@ -127,7 +135,7 @@ impl MountedFs {
         asker: Asker,
         open: &OpenFile,
         lock: Held,
-        wait: bool,
+        waiting: (bool, &CancellationToken),
     ) -> Result<(), Errno> {
         self.bring_flock_home(asker, open, lock).await?;
         let Taking { pid, namespace, .. } = lock.taking;
@@ -136,7 +144,7 @@ impl MountedFs {
         {
             return self.settle_pages(asker, open).await;
         }
-        self.set_lock_there(asker, open, lock, wait).await
+        self.set_lock_there(asker, open, lock, waiting).await
     }
 
     async fn set_lock_there(
@@ -144,11 +152,13 @@ impl MountedFs {
         asker: Asker,
         open: &OpenFile,
         lock: Held,
-        wait: bool,
+        (wait, interruption): (bool, &CancellationToken),
     ) -> Result<(), Errno> {
         let Held { owner, family, kind, range, taking } = lock;
         let number = open.bring_home_alone(asker, taking.by).await?;
-        let origin = Origin { on_signal: true, ..open.origin(asker) };
+        // An unlocking is not given up: made again, it could be overtaken by its first copy, which would release a later lock.
+        let heeded = (kind != LockKind::Unlock).then_some(interruption);
+        let origin = Origin { interruption: heeded, ..open.origin(asker) };
         if kind != LockKind::Exclusive {
             // Whoever has it next sees what was stored under it.
             self.settle_pages(asker, open).await?;
@@ -183,11 +193,12 @@ impl MountedFs {
                     self.settle(open.ino).await;
                 }
                 Err(Errno::Again) if wait && kind != LockKind::Unlock => {
-                    if asker.is_interrupted() {
+                    if interruption.is_cancelled() {
                         return Err(Errno::Intr);
                     }
                     let pause = SLICE * waiter.slices();
-                    let _ = tokio::time::timeout(pause, waiter.woken()).await; // either way it is time to try
+                    let woken = interruption.run_until_cancelled(waiter.woken());
+                    let _ = tokio::time::timeout(pause, woken).await; // either way it is time to try
                 }
                 Ok(()) if kind != LockKind::Unlock => {
                     // What was read before is not what the last holder has left.

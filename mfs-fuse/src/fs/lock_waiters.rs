@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 /// So many who wait for one file try by themselves in each slice. Hundreds would take a processor for it.
 const TRYING: usize = 50;
 
-/// Most slices for which one of them sleeps, and so does not look at his signals.
+/// Most slices for which one of them sleeps, and so does not find a lock that others have given back.
 const MOST_SLICES: u32 = 10;
 
 /// The files that are waited for, by the kernel's numbers.

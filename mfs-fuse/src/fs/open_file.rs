@@ -7,7 +7,7 @@
 //! time.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
 use mfs::sync::Mutex;
@@ -75,7 +75,9 @@ pub struct OpenFile {
     /// The times of the file when it was read last and that could have changed the first of them: of the last access,
     /// of data and of attributes.
     read_at: Mutex<Option<[Timestamp; 3]>>,
-    /// What the kernel calls it as the owner of locks, once it has taken one.
+    /// It has asked for a lock of flock(2).
+    has_flocked: AtomicBool,
+    /// What the kernel calls it as the owner of ranges, once it has locked one.
     described: OnceLock<LockOwner>,
     /// What it calls the process that has last asked for a lock through it.
     locker: Mutex<Option<LockOwner>>,
@@ -211,6 +213,7 @@ impl OpenFile {
             beside: tokio::sync::Mutex::default(),
             flocks_at_home: AtomicBool::new(false),
             read_at,
+            has_flocked: AtomicBool::new(false),
             described,
             locker: Mutex::default(),
             copy,
@@ -233,35 +236,45 @@ impl OpenFile {
         self.copy.lock().replace(copy.clone()).as_ref() != Some(copy)
     }
 
-    /// By which system call a lock is asked for through it. Where that cannot be read it is one of byte ranges, as on NFS, and the
-    /// process's.
-    ///
-    /// A process is looked at once. The kernel names its locks by the address of its table of descriptors, and the others by that of
-    /// this description (fs/locks.c): as both were there together, they never have the same name.
-    pub fn locks_by(&self, asker: Asker, named: LockOwner) -> (LockFamily, LockHolder) {
-        const OF_PROCESS: (LockFamily, LockHolder) = (LockFamily::Range, LockHolder::Process);
-        if *self.locker.lock() == Some(named) {
-            return OF_PROCESS;
+    /// Whose a lock is that is asked for through this open, `fh`. Where that cannot be read one of byte ranges is the process's.
+    pub fn holder(
+        &self,
+        (asker, fh): (Asker, Fh),
+        family: LockFamily,
+        named: LockOwner,
+    ) -> (LockOwner, LockHolder) {
+        if family == LockFamily::Flock {
+            self.has_flocked.store(true, Relaxed);
+        } else if !self.is_description(asker, named) {
+            return (named, LockHolder::Process);
         }
-        let seen = asker.locks_by();
-        if seen == Some(OF_PROCESS) {
-            *self.locker.lock() = Some(named);
-        }
-        seen.unwrap_or(OF_PROCESS)
+        (fh.as_owner(), LockHolder::Description)
     }
 
-    /// Whose a lock is that is asked for through this open, `fh`. The kernel names a description by its address, which the next
-    /// one has before the home has heard that this one is closed.
-    pub fn owner(&self, fh: Fh, named: LockOwner, by: LockHolder) -> LockOwner {
-        if by == LockHolder::Description {
-            self.described.get_or_init(|| named);
+    /// Whether it is what the kernel names so as the owner of a range.
+    ///
+    /// Each owner is looked at once. The kernel names a process by the address of its table of descriptors, and this description by
+    /// its own (fs/locks.c): as both were there together, they never have the same name.
+    fn is_description(&self, asker: Asker, named: LockOwner) -> bool {
+        if self.described.get() != Some(&named) && *self.locker.lock() != Some(named) {
+            match asker.locks_by() {
+                Some(LockHolder::Process) => *self.locker.lock() = Some(named),
+                Some(LockHolder::Description) => _ = self.described.get_or_init(|| named),
+                None => {}
+            }
         }
+        self.described.get() == Some(&named)
+    }
+
+    /// The owner of ranges that the kernel names so. It names a description by its address, which the next one has before the home
+    /// has heard that this one, `fh`, is closed.
+    pub fn owner(&self, fh: Fh, named: LockOwner) -> LockOwner {
         if self.described.get() == Some(&named) { fh.as_owner() } else { named }
     }
 
     /// Whether it has ever asked for a lock that is its own, as by flock(2).
     pub fn has_own_locks(&self) -> bool {
-        self.described.get().is_some()
+        self.has_flocked.load(Relaxed) || self.described.get().is_some()
     }
 
     /// Whether it is a directory that was opened here alone.

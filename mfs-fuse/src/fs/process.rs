@@ -169,9 +169,9 @@ impl Asker {
         is_privileged.then_some(Caller { groups, pid, capabilities, ..*identity })
     }
 
-    /// Its process, and its signals; `None` if it cannot be seen.
-    pub(super) fn signals(self) -> Option<(u32, Signals)> {
-        self.status().map(|status| (status.tgid, status.signals))
+    /// Its signals; `None` if it cannot be seen.
+    pub(super) fn signals(self) -> Option<Signals> {
+        self.status().map(|status| status.signals)
     }
 
     /// Who takes or releases a lock. `pid` is its process as the kernel's request has it: 0 for who unlocks or cannot be
@@ -287,10 +287,6 @@ impl Status {
                     (status.real, status.fsuid) = (id(0), id(3));
                 }
                 b"NSpid" => status.depth = words().count(),
-                b"State" => {
-                    status.signals.is_over = value().starts_with('Z');
-                    status.signals.is_stopped = value().starts_with('T');
-                }
                 b"SigPnd" => status.signals.own = mask()?,
                 b"ShdPnd" => status.signals.shared = mask()?,
                 b"SigBlk" => status.signals.blocked = mask()?,
@@ -420,15 +416,7 @@ mod tests {
                     SigBlk:\t3\nSigIgn:\t4\nSigCgt:\t5\n";
         let Status { groups, signals, .. } = Status::parse(text.as_bytes()).unwrap();
         assert_eq!(groups, [4, 5]);
-        let all = Signals {
-            own: 1,
-            shared: 2,
-            blocked: 3,
-            ignored: 4,
-            caught: 5,
-            is_over: true,
-            is_stopped: false,
-        };
+        let all = Signals { own: 1, shared: 2, blocked: 3, ignored: 4, caught: 5 };
         assert_eq!(signals, all);
     }
 }

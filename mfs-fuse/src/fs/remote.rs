@@ -92,7 +92,8 @@ impl Remote {
             })),
             timeout: self.terms.timeo,
             hard: self.terms.hard,
-            interrupted: Some(Arc::new(origin.gives_up())),
+            interrupted: Some(Arc::new(move || asker.is_killed())),
+            signal: origin.interruption.cloned(),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! `Signals`: whether a thread that waits for an answer is interrupted, by the masks of `/proc/TID/status` (proc_pid_status(5)).
+//! `Signals`: whether a thread that waits for an answer is killed, by the masks of `/proc/TID/status` (proc_pid_status(5)).
 //!
-//! EINTR is a true answer only to a thread that the kernel has chosen for a signal. Any other would be told ERESTARTSYS, errno 512.
+//! The kernel interrupts a request once, by the first signal, and does not say by which (`interruptions`).
 
 use super::process::Asker;
 
@@ -14,10 +14,6 @@ pub(super) struct Signals {
     pub(super) blocked: u64,
     pub(super) ignored: u64,
     pub(super) caught: u64,
-    /// It has ended, and others of its process have not.
-    pub(super) is_over: bool,
-    /// By a signal, not by a tracer.
-    pub(super) is_stopped: bool,
 }
 
 /// Signals whose default is not to end the process (signal(7)).
@@ -33,36 +29,19 @@ const HARMLESS: u64 = bit(libc::SIGCHLD)
 // === impl Asker ===
 
 impl Asker {
-    /// Whether a signal that the thread would act upon is pending, so that EINTR is a true answer.
-    pub fn is_interrupted(self) -> bool {
-        let Some((pid, signals)) = self.signals() else { return false };
-        let leader = (pid != self.tid).then(|| Self { tid: pid, ..self }.signals()).flatten();
-        let leader = leader.map(|(_, leader)| leader);
-        // Who takes a signal that stops has all other threads stop, of which their masks show nothing (`do_signal_stop`).
-        leader.is_some_and(|leader| leader.is_stopped) || signals.acting(leader) != 0
-    }
-
     /// Whether a signal that ends the process is pending: an operation that waits may end, nobody will
     /// see its error.
     pub fn is_killed(self) -> bool {
-        self.signals().is_some_and(|(_, signals)| {
-            let is_forced = (signals.own | signals.shared) & bit(libc::SIGKILL) != 0;
-            is_forced || signals.acting(None) & !signals.caught & !HARMLESS != 0
-        })
+        self.signals().is_some_and(Signals::end_it)
     }
 }
 
 // === impl Signals ===
 
 impl Signals {
-    /// Those that it is to act upon. What is sent to a process goes to its first thread, `leader`, unless that blocks it
-    /// (kernel/signal.c, `complete_signal`); but SIGCHLD goes to the thread that has made the child.
-    fn acting(&self, leader: Option<Self>) -> u64 {
-        let leader = leader.filter(|leader| !leader.is_over);
-        // It may have taken one since, which it blocks while it handles that.
-        let left = |leader: Self| (leader.blocked | bit(libc::SIGCHLD)) & leader.shared;
-        let left = leader.map_or(u64::MAX, left);
-        (self.own | self.shared & left) & !self.blocked & !self.ignored
+    fn end_it(self) -> bool {
+        let survived = (self.blocked | self.ignored | self.caught | HARMLESS) & !bit(libc::SIGKILL);
+        (self.own | self.shared) & !survived != 0
     }
 }
 
@@ -77,19 +56,13 @@ mod tests {
     const ONE: u64 = bit(libc::SIGUSR1);
 
     #[test]
-    fn a_blocked_or_ignored_signal_interrupts_nothing() {
-        let pending = Signals { own: ONE, ..Signals::default() };
-        assert_eq!(pending.acting(None), ONE);
-        assert_eq!(Signals { blocked: ONE, ..pending }.acting(None), 0);
-        assert_eq!(Signals { ignored: ONE, ..pending }.acting(None), 0);
-    }
-
-    #[test]
-    fn a_signal_for_the_process_interrupts_another_thread_only_if_the_first_does_not_take_it() {
-        let any = Signals { shared: ONE, ..Signals::default() };
-        assert_eq!(any.acting(Some(any)), 0);
-        assert_eq!(any.acting(Some(Signals { blocked: ONE, ..any })), ONE);
-        assert_eq!(any.acting(Some(Signals { blocked: ONE, shared: 0, ..any })), 0, "it has it");
-        assert_eq!(any.acting(Some(Signals { is_over: true, ..any })), ONE);
+    fn a_signal_ends_a_process_unless_that_has_seen_to_it() {
+        let pending = Signals { shared: ONE, ..Signals::default() };
+        assert!(pending.end_it());
+        assert!(!Signals { blocked: ONE, ..pending }.end_it());
+        assert!(!Signals { ignored: ONE, ..pending }.end_it());
+        assert!(!Signals { caught: ONE, ..pending }.end_it());
+        assert!(!Signals { own: bit(libc::SIGSTOP), ..Signals::default() }.end_it());
+        assert!(Signals { own: bit(libc::SIGKILL), blocked: u64::MAX, ..pending }.end_it());
     }
 }

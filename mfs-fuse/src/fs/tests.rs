@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mfs::client::{Peers, PeersConfig};
 use mfs::membership::{Member, MemberState, View};
 use mfs::net::{Connector, Dialling, IoStream};
-use mfs::types::op::{LockKind, LockRange};
+use mfs::types::op::{LockFamily, LockKind, LockRange};
 use mfs::types::{
     Access, AccessMode, FallocateMode, FileKind, LockOwner, NodeName, NodeNumber, OpenFlags,
     OpenId, RenameFlags, SeekWhence, SetAttr, SetXattrMode, XattrName,
@@ -97,6 +97,8 @@ impl Quiet {
         let xattr = || XattrName::parse("user.x".as_bytes()).expect("a name");
         let (kind, none) = (LockKind::Exclusive, OpenFlags::empty());
         let (owner, range) = (LockOwner(1), LockRange::ALL);
+        let lock = AskedLock { named: owner, pid: 0, family: LockFamily::Range, kind, range };
+        let never = tokio_util::sync::CancellationToken::new();
         let (device, data) = ((0, 0), Bytes::from_static(b"x"));
         let (mode, access) = (0o644, Access::Read);
         vec![
@@ -126,7 +128,7 @@ impl Quiet {
             ("seek", fs.seek(asker, fh, 0, SeekWhence::Data).await.err()),
             ("copy_range", fs.copy_range(asker, (fh, 0), (fh, 9), 1).await.err()),
             ("get_lock", fs.get_lock(asker, fh, owner, kind, range).await.err()),
-            ("set_lock", fs.set_lock(asker, fh, (owner, 0), kind, range, false).await.err()),
+            ("set_lock", fs.set_lock(asker, fh, lock, (false, &never)).await.err()),
             ("access", fs.access(r, ino, AccessMode::READ).await.err()),
             ("statfs", fs.statfs(r, ino).await.err()),
             ("getxattr", fs.getxattr(r, ino, xattr()).await.err()),

@@ -1,27 +1,25 @@
 //! `Port`: what every request of the kernel needs, and the way from a reader thread to tokio and back.
 //!
-//! Not here: the requests themselves (`dispatch`), and which changes are answered before they are made (`changes`).
+//! Not here: the requests themselves (`dispatch`), which changes are answered before they are made (`changes`), and what is in files (`data`).
 
 mod changes;
+mod data;
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use mfs::eager;
 use mfs::telemetry::metrics::{MOUNT_REQUESTS, MOUNT_REQUESTS_WAITING};
-use mfs::types::op::{LockKind, LockRange};
-use mfs::types::{Access, Attr, Errno, FileName, InodeNo, LockOwner, OpenFlags};
+use mfs::types::{Access, Attr, Errno, FileName, InodeNo, OpenFlags};
 
 use crate::contain;
 use crate::escort::Company;
 use crate::fs::handle_map::{Fh, Leaving};
+use crate::fs::interruptions::Interruptions;
 use crate::fs::process::Asker;
 use crate::fs::turns::Turns;
-use crate::fs::{
-    AttributedPage, MountedFs, Named, Opened, OpenedDirectory, Page, Request, WriteWay,
-};
+use crate::fs::{AttributedPage, MountedFs, Named, Opened, OpenedDirectory, Page, Request};
 use crate::passthrough::{OpenReply, Passthrough};
 use crate::read_ahead::ReadAhead;
 use crate::reply::{self, AttrReply, Reply};
@@ -36,6 +34,7 @@ pub(crate) struct Port {
     pub(crate) runtime: tokio::runtime::Handle,
     /// Which of the threads that read requests work on.
     pub(crate) turns: Turns,
+    pub(crate) interruptions: Interruptions,
     pub(crate) passthrough: Arc<Passthrough>,
     pub(crate) read_ahead: Arc<ReadAhead>,
     /// How deep file systems may be stacked below backing files: 1; 0 where no file is given to the kernel.
@@ -47,6 +46,13 @@ pub(crate) struct Port {
 // === impl Port ===
 
 impl Port {
+    /// One that gives the kernel no file, and lets so many of the threads that read requests work on.
+    pub(crate) fn new(fs: Arc<MountedFs>, runtime: tokio::runtime::Handle, turns: usize) -> Self {
+        let (interruptions, passthrough, read_ahead) = Default::default();
+        let (turns, always) = (Turns::new(turns), OpenFlags::empty());
+        Self { fs, runtime, turns, interruptions, passthrough, read_ahead, stack_depth: 0, always }
+    }
+
     /// Begins an operation on this thread, which sends what it asks of a home; it goes on, and is answered, on tokio.
     ///
     /// If it panics, EIO is the answer; nothing else is hurt.
@@ -356,46 +362,6 @@ impl Port {
         self.answer_in(ino, name, reply, move |fs| async move {
             fs.release(leaving).await;
             Ok(())
-        });
-    }
-
-    /// Writes, at once if that may be kept back.
-    pub(crate) fn write_open(
-        &self,
-        (asker, fh): (Asker, Fh),
-        offset: u64,
-        data: &[u8],
-        way: WriteWay,
-        reply: impl Reply<u32>,
-    ) {
-        if way.may_wait()
-            && let Some(size) = self.fs.write_later(asker, fh, offset, data)
-        {
-            return Self::answer_known("write", reply, Ok(size));
-        }
-        let data = Bytes::copy_from_slice(data);
-        self.answer("write", reply, move |fs| async move {
-            fs.write(asker, fh, offset, data, way).await
-        });
-    }
-
-    /// Takes, changes or releases a lock, at once if the file is this node's, or nobody else can want one on it.
-    pub(crate) fn lock_open(
-        &self,
-        (asker, fh, ino): (Asker, Fh, InodeNo),
-        ((owner, pid), kind, range): ((LockOwner, u32), Result<LockKind, Errno>, LockRange),
-        waits: bool,
-        reply: impl Reply<()>,
-    ) {
-        let at_once = |kind| {
-            self.fs.lock_own_at_once(asker, fh, (owner, pid), (kind, range))
-                || self.fs.lock_at_once(asker, fh, owner, kind, range)
-        };
-        if kind.is_ok_and(at_once) {
-            return Self::answer_known("setlk", reply, Ok(()));
-        }
-        self.answer_in(ino, "setlk", reply, move |fs| async move {
-            fs.set_lock(asker, fh, (owner, pid), kind?, range, waits).await
         });
     }
 

@@ -287,7 +287,7 @@ async fn a_handshake_has_few_records() {
 #[tokio::test]
 async fn a_client_is_asked_for_another_key_share() {
     let mut provider = CryptoProvider::clone(NODE.server_config().crypto_provider());
-    provider.kx_groups.retain(|group| group.name() == rustls::NamedGroup::secp384r1);
+    provider.kx_groups.retain(|group| group.name() == rustls::NamedGroup::secp256r1);
     for is_client in [true, false] {
         let (mut ours, mut theirs) =
             with_rustls(is_client, server_by(provider.clone()), WIDE).await;
@@ -295,6 +295,16 @@ async fn a_client_is_asked_for_another_key_share() {
         assert_eq!(kind, Some(rustls::HandshakeKind::FullWithHelloRetryRequest));
         theirs.write_u8(7).await.unwrap();
         assert_eq!(ours.read_u8().await.unwrap(), 7);
+    }
+}
+
+/// What is recorded today is not to be read by a quantum computer later (draft-ietf-tls-ecdhe-mlkem).
+#[tokio::test]
+async fn keys_are_exchanged_by_a_curve_and_a_lattice_together() {
+    for is_client in [true, false] {
+        let (_ours, theirs) = with_rustls(is_client, NODE.server_config(), WIDE).await;
+        let group = theirs.get_ref().1.negotiated_key_exchange_group().map(|group| group.name());
+        assert_eq!(group, Some(rustls::NamedGroup::X25519MLKEM768));
     }
 }
 

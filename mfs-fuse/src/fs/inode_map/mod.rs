@@ -98,7 +98,7 @@ struct Known {
     place: Option<Box<(InodeNo, FileName)>>,
     /// Its home names it by another id by now.
     is_old: bool,
-    /// The number is not the file's own: the kernel has it since before the file was, or takes nothing in under it.
+    /// The number is not the file's own: the kernel has it since before the file was.
     is_made_up: bool,
     /// Of such a number: how many of its lookups only served to set attributes.
     lookups_to_set: u8,
@@ -260,19 +260,6 @@ impl InodeMap {
     /// The number that programs see of what has this one in the kernel (`st_ino`).
     pub fn shown(&self, number: InodeNo) -> InodeNo {
         self.inner.lock().by_number.get(&number).map_or(number, |known| known.shown)
-    }
-
-    /// Counts the last lookup of a number for the one that programs see of it, if that is another. Which that is; the kernel is
-    /// to forget it at once.
-    pub fn count_as_shown(&self, number: InodeNo) -> Option<InodeNo> {
-        let mut inner = self.inner.lock();
-        let known = inner.by_number.get(&number).filter(|known| known.shown != number)?;
-        let (shown, subject) = (known.shown, Arc::clone(&known.subject));
-        let passing = || Known { is_made_up: true, ..Known::new(subject, shown) };
-        inner.by_number.entry(shown).and_modify(|known| known.lookups += 1).or_insert_with(passing);
-        drop(inner);
-        self.forget(number, 1);
-        Some(shown)
     }
 
     /// Whether the kernel was told of this number and has not said that it has forgotten it: it has it, or takes it in, or

@@ -172,7 +172,7 @@ impl PrimingPage {
         while let Some(name) = batch.names.front() {
             if !fs.priming.sought.has(batch.parent, name)
                 && let Some(Ok(found)) = fs.listed(batch.uid, batch.parent, name)
-                && !fs.offer(found, |found| take(name.as_bytes(), 0, found))
+                && !fs.offer(&found, |found| take(name.as_bytes(), 0, found))
             {
                 break;
             }

@@ -12,13 +12,14 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use mfs::clock::{now, since_boot};
-use mfs::types::op::{self, LockFamily, LockKind, LockRange, Taking};
+use mfs::types::op::{self, LockFamily, LockKind, Taking};
 use mfs::types::{DataVersion, Errno, Held, HeldLocks, LockOwner};
 
 use super::{Key, MountedFs, WriteBehind, unless_killed};
 use crate::fs::cache::NodeCache;
 use crate::fs::handle_map::{Fh, Handle, OpenFile};
 use crate::fs::home_open::HomeOpen;
+use crate::fs::lock::AskedLock;
 use crate::fs::lockers::MOST_RANGES;
 use crate::fs::process::Asker;
 
@@ -155,19 +156,16 @@ impl MountedFs {
         &self,
         asker: Asker,
         fh: Fh,
-        owner: LockOwner,
-        kind: LockKind,
-        range: LockRange,
+        AskedLock { named, family, kind, range, .. }: AskedLock,
     ) -> bool {
         let Some(handle) = self.handles.find(fh) else { return false };
         let Some(open) = handle.as_open() else { return false };
         let key = (open.node, open.home);
         let is_leased = open.writes_behind && self.cache.behind.is_leased(key);
-        if !is_leased && !self.held_over.has(key, Some(owner)) {
+        if !is_leased && !self.held_over.has(key, Some(named)) {
             return false;
         }
-        let (family, by) = open.locks_by(asker, owner);
-        let owner = open.owner(fh, owner, by);
+        let (owner, by) = open.holder((asker, fh), family, named);
         // Who that is is looked for if its home is ever told.
         let taking = Taking { pid: asker.tid, by, ..Taking::default() };
         let lock = Held { owner, family, kind, range, taking };

@@ -6,7 +6,8 @@
 //! into the images (`image`), so that CRIU has each process take its own again before its first step, and the
 //! homes park those that exclude everybody: the restored process gets the parked one in place of waiting for it.
 //!
-//! The processes that stand still hold theirs all the while, so that nothing is to be undone.
+//! The processes that stand still hold theirs all the while, so that nothing is to be undone. One that was waiting for a lock has
+//! been interrupted, and asks anew where it goes on.
 
 mod homes;
 mod image;
