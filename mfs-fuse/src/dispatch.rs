@@ -27,7 +27,26 @@ const MAX_BACKGROUND: u16 = u16::MAX;
 /// Most bytes that one request copies, as with kernels before 6.18; the caller asks again for the rest.
 const MAX_COPY: u64 = (1 << 32) - 4_096;
 
+/// Operations that the kernel asks for once, and then does without. fuser would answer the same, and warn of each in the log.
+macro_rules! refused {
+    ($($name:ident($($kind:ty),*) -> $reply:ty;)+) => {$(
+        fn $name(&self, _: &fuser::Request, _: INodeNo, $(_: $kind,)* reply: $reply) {
+            reply.error(fuser::Errno::ENOSYS);
+        }
+    )+};
+}
+
 impl fuser::Filesystem for Port {
+    refused! {
+        // It would tell the time of birth. But the kernel would ask once more for each file, whatever it was lent (fs/fuse/dir.c,
+        // `fuse_update_get_attr`), for all programs of Rust and Node.js, which ask for that time with each stat.
+        statx(Option<FileHandle>, fuser::StatxMask) -> fuser::ReplyStatx;
+        // Programs are told EOPNOTSUPP, and make a file with a name (open(2), O_TMPFILE).
+        tmpfile(Mode, Mode, fuser::OpenFlags, bool, Owner, &[SecurityContext<'_>]) -> fuser::ReplyCreate;
+        // Regular files are always ready (poll(2)).
+        poll(FileHandle, fuser::PollEvents, Option<fuser::PollNotifier>) -> fuser::ReplyPoll;
+    }
+
     fn init(&mut self, _: &fuser::Request, config: &mut KernelConfig) -> io::Result<()> {
         let offered = config.capabilities().bits();
         caps::tell_missing(offered);
@@ -70,19 +89,6 @@ impl fuser::Filesystem for Port {
         let whose = || if number != INodeNo::ROOT && asker(r).is_own() { "Own" } else { "" };
         mfs::failpoint::reach(mfs::failpoint::Point::GetAttr, whose);
         self.tell_attr(asker(r), ino(number), handle.map(fh), reply);
-    }
-
-    /// It would tell the time of birth. But the kernel would then ask once more for each file, whatever it was lent (fs/fuse/dir.c,
-    /// `fuse_update_get_attr`), for all programs of Rust and Node.js, which ask for that time with each stat. So it goes by `getattr`.
-    fn statx(
-        &self,
-        _: &fuser::Request,
-        _: INodeNo,
-        _: Option<FileHandle>,
-        _: fuser::StatxMask,
-        reply: fuser::ReplyStatx,
-    ) {
-        reply.error(fuser::Errno::ENOSYS);
     }
 
     fn setattr(
@@ -242,22 +248,6 @@ impl fuser::Filesystem for Port {
         let (mode, how) = (mode.bits(), (access, asked | self.always));
         let reply = self.open_reply(reply, asker, access);
         self.create_file((asker, umask.bits().into()), (parent, name), mode, how, reply);
-    }
-
-    /// Programs are told EOPNOTSUPP, and make a file with a name (open(2), O_TMPFILE).
-    fn tmpfile(
-        &self,
-        _: &fuser::Request,
-        _: INodeNo,
-        _mode: Mode,
-        _umask: Mode,
-        _: fuser::OpenFlags,
-        _demotes: bool,
-        _: Owner,
-        _: &[SecurityContext<'_>],
-        reply: fuser::ReplyCreate,
-    ) {
-        reply.error(fuser::Errno::ENOSYS);
     }
 
     fn read(

@@ -36,6 +36,17 @@ fn who_cannot_be_seen_has_both_families_of_locks_and_is_interrupted() {
 }
 
 #[test]
+fn what_the_kernel_can_do_without_is_not_warned_of() {
+    let cluster = Setup::nodes(2).up();
+    cluster.node(1).run(
+        "cd /mfs/n2/data && stat -c %w . && python3 -c 'import select, tempfile
+file = tempfile.TemporaryFile(dir=\".\"); assert select.select([file], [], [])[0]'",
+    );
+    let log = cluster.node(1).run("cat /run/mfs/mfs-fuse.log");
+    assert!(log.contains("mounted") && !log.contains("Not Implemented"), "{log}");
+}
+
+#[test]
 fn users_of_an_overlay_see_its_layers_with_their_rights() {
     let cluster = Setup::nodes(2).up();
     cluster.node(2).run(
