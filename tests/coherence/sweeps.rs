@@ -245,18 +245,30 @@ fn the_kernel_is_primed_with_files_that_are_as_new_as_any(two: &Two<'_>) {
 
 /// Who knows the names has it listed by missing some. After the listing, priming would begin with his 188th lookup, so that each of the
 /// last hundred took a request. On a busy machine it may be given up: then a new mount tries again.
+///
+/// On the own node the listing also goes on for who has hit 32 names of its first stretch.
 fn it_is_primed_while_a_large_directory_is_listed(two: &Two<'_>) {
-    for (directory, node) in [("other", two.node_of_a()), ("own", two.home().0)] {
+    let (other, own) = (two.node_of_a(), two.home().0);
+    for (directory, node, hits) in [("other", other, 0), ("own", own, 0), ("mixed", own, 40)] {
         at_home(two, &format!("mkdir {directory} && cd {directory} && seq 3000 | xargs touch"));
-        eventually(&format!("priming of the {directory} node"), Duration::from_secs(120), || {
-            let quiet = Quiet::mount_at(node, two);
-            quiet.run(&format!("cd {directory} && stat -c %s $(seq 150) >/dev/null"));
-            let line = format!("cd {directory} && stat -c %s $(seq 2901 3000) >/dev/null");
-            let [requests] = quiet.raised_by(&line, [REQUESTS]);
-            let size = at_home(two, &format!("cd {directory} && echo >>2000 && stat -c %s 2000"));
-            assert_eq!(quiet.run(&format!("stat -c %s {directory}/2000")), size);
-            requests < 50
-        });
+        let listed = at_home(two, &format!("ls -U {directory}"));
+        let listed: Vec<_> = listed.lines().collect();
+        let names = [&listed[2_000..2_056], &listed[..hits], &listed[2_056..2_150 - hits]].concat();
+        let names = names.join(" ");
+        eventually(
+            &format!("priming of the directory {directory}"),
+            Duration::from_secs(120),
+            || {
+                let quiet = Quiet::mount_at(node, two);
+                quiet.run(&format!("cd {directory} && stat -c %s {names} >/dev/null"));
+                let line = format!("cd {directory} && stat -c %s $(seq 2901 3000) >/dev/null");
+                let [requests] = quiet.raised_by(&line, [REQUESTS]);
+                let size =
+                    at_home(two, &format!("cd {directory} && echo >>2000 && stat -c %s 2000"));
+                assert_eq!(quiet.run(&format!("stat -c %s {directory}/2000")), size);
+                requests < 50
+            },
+        );
     }
 }
 

@@ -271,13 +271,14 @@ impl MountedFs {
         self: &Arc<Self>,
         request: &Request,
         (ino, place): (InodeNo, &Place),
+        add: fn(&mut Missed, Duration) -> Option<u32>,
     ) -> bool {
         let is_fresh =
             |part: &Part| part.is_of(place.node, &place.file) && since_boot() < part.at + SPAN;
         if !self.unfinished.last.lock().as_ref().is_some_and(is_fresh) {
-            return self.list_ahead(request, ino, place, Missed::add).await;
+            return self.list_ahead(request, ino, place, add).await;
         }
-        let list = |told| self.list_telling(request, (ino, place), Missed::add, Some(told));
+        let list = |told| self.list_telling(request, (ino, place), add, Some(told));
         self.prime_beside(request.asker, (ino, place), list).await
     }
 
@@ -334,7 +335,7 @@ impl MountedFs {
         if is_walked {
             self.list_ahead(request, ino, place, Missed::add_all).await
         } else {
-            self.list_for(request, (ino, place)).await
+            self.list_for(request, (ino, place), Missed::add).await
         }
     }
 
@@ -353,25 +354,29 @@ impl MountedFs {
             return false;
         }
         match self.place(&request.origin(), at.parent, Errno::NotDir).await {
-            Ok(place) => self.list_for(request, (at.parent, &place)).await,
+            Ok(place) => self.list_for(request, (at.parent, &place), Missed::add).await,
             Err(_) => false, // the kernel has forgotten it
         }
     }
 
     /// What goes on with the listing of a directory of this node, if that is unfinished, now that many of its files were looked
-    /// up. Who takes them in their order misses none until all that were fetched are used up.
+    /// up. Who takes them in their order misses none until all that were fetched are used up. `primes`: as [`Self::list_for`].
     pub(super) fn list_on(
         self: &Arc<Self>,
         asker: Asker,
         ino: InodeNo,
         (node, file): (NodeId, &FileId),
+        primes: bool,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         self.nodes.local(node)?;
         self.unfinished.last.lock().as_ref().filter(|last| last.is_of(node, file))?;
         // Now: he may be answered before this begins.
         let (fs, request) = (Arc::clone(self), Request::of(asker));
         Some(async move {
-            if let Ok(place) = fs.place(&request.origin(), ino, Errno::NotDir).await {
+            let Ok(place) = fs.place(&request.origin(), ino, Errno::NotDir).await else { return };
+            if primes {
+                fs.list_for(&request, (ino, &place), Missed::add_all).await;
+            } else {
                 fs.list_ahead(&request, ino, &place, Missed::add_all).await;
             }
         })
@@ -385,7 +390,7 @@ impl MountedFs {
         ino: InodeNo,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let (node, file, _) = self.at_home(&self.inodes.find(ino)?)?;
-        let listing = self.list_on(asker, ino, (node, &file))?;
+        let listing = self.list_on(asker, ino, (node, &file), false)?;
         let place = &self.unfinished.beside;
         let is_free = place.send_if_modified(|now| now.is_none() && now.replace(ino).is_none());
         let beside = is_free.then(|| Beside(place.clone()))?;

@@ -95,7 +95,7 @@ impl MountedFs {
         let cache = self.cache.node(node);
         let Some(listing) = cache.listing(since_boot(), asker.uid, Reached { home, file: &file })
         else {
-            return self.list_on(asker, parent, (node, &file)).map(Either::Left);
+            return self.list_on(asker, parent, (node, &file), true).map(Either::Left);
         };
         let range = self.priming.lookups.lock().begin(parent, listing.len())?;
         let fs = Arc::clone(self);
