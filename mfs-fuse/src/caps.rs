@@ -139,8 +139,12 @@ mod tests {
     #[test]
     fn what_would_break_the_session_is_never_asked_for() {
         let all = wanted_of(u64::MAX);
-        for (bit, name) in [(16, "WRITEBACK_CACHE"), (41, "OVER_IO_URING"), (45, "PASSTHROUGH_V2")]
-        {
+        for (bit, name) in [
+            (29, "SETXATTR_EXT"),
+            (16, "WRITEBACK_CACHE"),
+            (41, "OVER_IO_URING"),
+            (45, "PASSTHROUGH_V2"),
+        ] {
             assert_eq!(all >> bit & 1, 0, "{name}");
         }
         assert_eq!(all & PASSTHROUGH, PASSTHROUGH);
