@@ -111,7 +111,8 @@ impl MountedFs {
     pub(super) async fn part_from_readers(&self, writer: &OpenFile) {
         let Some(home) = writer.home_open() else { return };
         drop(home.readers().write().await);
-        let tell = async |handle: Arc<Handle>| {
+        // No async closure: over one here rustc 1.95 has panicked in an incremental build.
+        let tell = |handle: Arc<Handle>| async move {
             let open = handle.as_open().filter(|open| open.writer_at_opening().is_some())?;
             open.tell_home(Asker::on_behalf_of(open.caller()), Need::All).await.err()
         };
