@@ -176,3 +176,24 @@ input(); fcntl.flock(f, fcntl.LOCK_UN); print(os.read(f, 4))";
     });
     assert_eq!(said, "b'text'");
 }
+
+/// Made again, it could be overtaken by its first copy, which would release a later lock.
+#[test]
+fn an_unlocking_is_not_given_up_for_a_signal() {
+    let cluster = Setup::nodes(2).up();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
+    n2.run("echo text >/data/f && mkdir -p /run/mfs && mkfifo /run/mfs/go-on");
+    n2.kill_daemon();
+    n2.start_failing("applied:SetLock@2=hold");
+    eventually("n1 sees it", LONG, || n1.try_run("test -e /mfs/n2/data/f").status.success());
+    // Python would call again by itself.
+    let program = "import ctypes, fcntl, os, signal
+f = os.open('/mfs/n2/data/f', os.O_RDONLY); fcntl.flock(f, fcntl.LOCK_EX)
+signal.signal(signal.SIGALRM, lambda *_: None); signal.setitimer(signal.ITIMER_REAL, 0.05, 0.05)
+print('begun', flush=True); said = ctypes.CDLL(None).flock(f, fcntl.LOCK_UN); signal.setitimer(signal.ITIMER_REAL, 0)
+input(); print(said)";
+    let said = n1.run_paused(program, &[], || {
+        n2.run("flock /data/f sh -c 'sleep 1; echo >/run/mfs/go-on'");
+    });
+    assert_eq!(said, "0");
+}
