@@ -389,6 +389,18 @@ def crowd(directory, inputs):
     yield "remove one of them", timed(["rm", "-r", top]) / files
 
 
+def epochs(directory, inputs):
+    """The same, read again and again, as by who trains a model."""
+    for files in [5000, 10_000]:
+        if not os.path.isdir(top := f"{directory}/{files}"):
+            run(f"mkdir {top} && {inputs}/loops create {top} {files} 4096 1 600", 600)
+        names = sorted(Path(top).iterdir())
+        for order, draw in [("by name", lambda: names), ("shuffled", lambda: random.sample(names, files)), ("drawn by lot", lambda: random.choices(names, k=files))]:
+            cool(directory)
+            for row in ["client cold", "again"]:
+                yield f"read one of {files:,} files, {order}, {row}", growth.each(Path.read_bytes, draw())
+
+
 def large(directory, inputs):
     file, mebibytes = f"{directory}/file", 128
     yield "write 1 MiB in sequence", timed(f"{inputs}/loops fill {file} {mebibytes}") / mebibytes
@@ -1201,7 +1213,7 @@ def mounts(directory, _inputs):
     yield "ls -l of 1,000 mount points, client cold", timed(["ls", "-l", directory])
 
 
-GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "large": large, "huge": huge,
+GROUPS = {"small": small, "mixed": mixed, "changes": changes, "walk": walk, "many": many, "sweep": sweep, "crowd": crowd, "epochs": epochs, "large": large, "huge": huge,
     "listed": listed, "things": things, "busy": busy, "chores": chores, "spool": spool, "ranks": ranks, "inbox": inbox, "database": database, "shared": shared, "medium": medium, "rivals": rivals,
     "links": links, "searches": searches, "overlay": overlay, "tools": tools, "mounts": mounts, "wide": wide, "checkout": checkout, "unread": unread, "tight": tight, "restores": restores, "scattered": scattered, "watched": watched,
     "steps": steps, "around": around, "repeats": repeats, "queries": queries, "ends": ends, "backends": backends, "held": held, "stores": stores, "afterwards": afterwards, "scratch": scratch, "records": records, "mapped": mapped, "twice": twice, "fetches": fetches, "pools": pools,

@@ -17,9 +17,9 @@ pub use super::lock::{
     HeldLock, LockFamily, LockHolder, LockKind, LockRange, OpenLock, TakenLock, Taking,
 };
 use super::{
-    Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, LockOwner,
-    OpenFlags, OpenId, OpenProof, RenameFlags, SeekWhence, SetAttr, SetXattrMode, StatFs,
-    Timestamp, XattrName,
+    Access, AccessMode, Attr, DataVersion, FallocateMode, FileId, FileKind, FileName, InodeNo,
+    LockOwner, OpenFlags, OpenId, OpenProof, RenameFlags, SeekWhence, SetAttr, SetXattrMode,
+    StatFs, Timestamp, XattrName,
 };
 
 /// Most bytes of one read or write, a mebibyte and a page: large enough that the cost of a message does not
@@ -296,6 +296,8 @@ operations! {
         proof: Option<OpenProof>,
         /// Is taken with it, if that can be done at once.
         lock: Option<OpenLock>,
+        /// Another file, which a reader of many has behind him: a hint at whose lease `HANDLE` he would miss least.
+        passed: Option<InodeNo>,
     } -> Opened(Opened);
 
     /// Makes (or finds, without EXCLUSIVE) a regular file and opens it, as one step. Class: write on
@@ -546,7 +548,7 @@ impl ReadDir {
 impl Open {
     /// A first opening, with which nothing else is to be done.
     pub const fn new(file: FileId, open: OpenId, access: Access, flags: OpenFlags) -> Self {
-        Self { file, open, access, flags, proof: None, lock: None }
+        Self { file, open, access, flags, proof: None, lock: None, passed: None }
     }
 
     /// The lock that comes with it, as a request of its own.

@@ -10,7 +10,7 @@ use super::error::{Malformed, Problem, Undecodable};
 use super::outcome::{MAX_XATTR, decode_target};
 use super::{access, field, value};
 use crate::types::op::{self, LockHolder, Operation};
-use crate::types::{FileId, FileKind, FileName, LockOwner, OpenFlags, OpenId, SetAttr};
+use crate::types::{FileId, FileKind, FileName, InodeNo, LockOwner, OpenFlags, OpenId, SetAttr};
 
 /// Most files that a change of names says its client knows of.
 const MAX_KNOWN: usize = 2;
@@ -112,6 +112,7 @@ impl From<Operation> for Body {
                 flags: o.flags.bits(),
                 proof: value::encode_proof(o.proof),
                 lock: o.lock.map(|op::OpenLock { pid, namespace }| v1::OpenLock { pid, namespace }),
+                passed: o.passed.map_or(0, InodeNo::get),
             }),
             Operation::Create(o) => Self::Create(v1::Create {
                 parent: raw_file(&o.parent),
@@ -317,6 +318,7 @@ impl TryFrom<Body> for Operation {
                 flags: field::flags("open.flags", o.flags)?,
                 proof: field::proof("open.proof", &o.proof)?,
                 lock: o.lock.map(|v1::OpenLock { pid, namespace }| op::OpenLock { pid, namespace }),
+                passed: InodeNo::new(o.passed),
             }
             .into(),
             Body::Create(o) => decode_create(o)?.into(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mfs_tests::{Node, Setup, eventually};
+use mfs_tests::{Cluster, Node, Setup, eventually};
 use serde_json::Value;
 
 /// What ends a wait that would never end.
@@ -87,19 +87,57 @@ fn so_do_those_of_one_directory() {
     reads_more_than_may_be_guarded(1, 4);
 }
 
-fn reads_more_than_may_be_guarded(directories: u32, tries: u32) {
-    let files = 4_000 / directories;
+/// Reads all files twice. Prints what the second round has opened at the home, and how many of those it has waited for.
+const ROUNDS: &str = "
+import glob, json, random, subprocess, sys
+def counts():
+    figures = json.loads(subprocess.check_output(['mfs', 'stats', '--json']))['mounts'][0]['metrics']
+    opens = figures['mfs_client_requests_sent_total']['Open']
+    return opens, opens - figures['mfs_mount_prefetches_total']
+names = sorted(glob.glob('/mfs/n2/srv/d/*/*'))
+for _ in range(2):
+    if sys.argv[1] == 'shuffled': random.shuffle(names)
+    open(names[0]).close(); before = counts()
+    assert {open(name).read() for name in names} == {'old\\n'}
+print(*(after - before for before, after in zip(before, counts())))";
+
+/// Of 3,000 files 1,144 find no room. Where the home has to guess which were read, about 2,000 are opened again for a sorted reader, and a
+/// shuffled one waits for each of 1,370. On an overloaded machine a pause may end the sweep, so a new mount tries again.
+#[test]
+fn who_reads_more_files_than_may_be_guarded_again_has_those_fetched_ahead_that_found_no_room() {
+    let cluster = with_little_room(1, 3_000);
+    let n1 = cluster.node(1);
+    for order in ["shuffled", "sorted"] {
+        let mut seen = Vec::new();
+        let is_few = |_| {
+            n1.run("umount /mfs && mount /mfs");
+            let said = n1.command("python3").args(["-c", ROUNDS, order]).output().expect("it runs");
+            assert!(said.status.success(), "{said:?}");
+            let said = String::from_utf8_lossy(&said.stdout);
+            seen.extend(
+                said.split_whitespace().map(|count| count.parse::<i64>().expect("a count")),
+            );
+            matches!(seen[..], [.., 1_144..1_700, ..1_000])
+        };
+        assert!((0..4).any(is_few), "{order}: {seen:?}");
+    }
+}
+
+/// Writes a word into so many files in each of so many directories.
+fn write_all(home: Node<'_>, (directories, files): (u32, u32), word: &str) {
+    home.run(&format!(
+        "for d in $(seq {directories}); do mkdir -p /srv/d/$d && cd /srv/d/$d
+           for f in $(seq {files}); do echo {word} 1<>$f; done; done; touch -a -d tomorrow /srv/d/*/*"
+    ));
+}
+
+/// A cluster whose n2 has such files, and may guard fewer than 2,000.
+fn with_little_room(directories: u32, files: u32) -> Cluster {
     let cluster = Setup::nodes(2).up();
     let (n1, n2) = (cluster.node(1), cluster.node(2));
     n2.kill_daemon();
     n2.run("ulimit -n 8192; mfsd --detach </dev/null >>/run/mfs/mfsd.log 2>&1 & sleep 0.1");
-    let write = |word: &str| {
-        n2.run(&format!(
-            "for d in $(seq {directories}); do mkdir -p /srv/d/$d && cd /srv/d/$d
-               for f in $(seq {files}); do echo {word} 1<>$f; done; done; touch -a -d tomorrow /srv/d/*/*"
-        ))
-    };
-    write("old");
+    write_all(n2, (directories, files), "old");
     eventually("files are guarded again", LONG, || {
         n1.try_run("cat /mfs/n2/srv/d/1/1").stdout == "old\n"
             && n2.daemon_figures()["mfs_server_files_guarded"].as_u64() > Some(0)
@@ -107,13 +145,20 @@ fn reads_more_than_may_be_guarded(directories: u32, tries: u32) {
     assert!(
         n2.daemon_figures()["mfs_server_files_guarded_limit"].as_u64().expect("a count") < 2_000
     );
+    cluster
+}
+
+fn reads_more_than_may_be_guarded(directories: u32, tries: u32) {
+    let files = 4_000 / directories;
+    let cluster = with_little_room(directories, files);
+    let (n1, n2) = (cluster.node(1), cluster.node(2));
     let with_new_mount = || {
         n1.run("umount /mfs && mount /mfs");
         requests_of(n1, "/mfs/n2/srv/d", "ls -lR", "cat */*")
     };
     let is_few = |sent| (3_999..6_000).contains(&sent);
     assert!((0..tries).any(|_| is_few(with_new_mount())), "{}", n1.mount_figures());
-    write("new");
+    write_all(n2, (directories, files), "new");
     assert_eq!(n1.run("cat /mfs/n2/srv/d/*/* | uniq -c | xargs"), "4000 new");
 }
 

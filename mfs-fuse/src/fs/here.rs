@@ -68,6 +68,9 @@ impl MountedFs {
             let caller = (proven.ctime == attr.ctime).then(|| asker.caller())?;
             is_entitled(&attr, &caller, runs, cache.trusts(0)).then_some(caller)?
         };
+        if fits_opening(&attr) {
+            cache.note_reader(since_boot(), asker.tid, home);
+        }
         let mut here = OpenedHere::new(file, asker, Some(attr)).with_proof(caller, proven);
         here.keeps_atime = flags.contains(OpenFlags::NOATIME);
         let (fh, keeps) = self.open_here((node, home), ino, here)?;

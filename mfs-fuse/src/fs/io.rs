@@ -84,8 +84,9 @@ impl MountedFs {
         let cache = self.cache.node(place.node);
         let stamp = cache.stamp();
         let asked = flags | self.hints(request, &place, flags);
-        let answer =
-            place.backing.call_leased(&origin, op::Open { flags: asked, ..call.clone() }).await;
+        let passed = cache.name_passed(request.asker.tid);
+        let first = op::Open { flags: asked, passed, ..call.clone() };
+        let answer = place.backing.call_leased(&origin, first).await;
         cache.note_open(since_boot(), stamp, (request.caller.uid, flags), &answer);
         self.cache.trim();
         let opened = answer.result?;

@@ -9,7 +9,7 @@ use mfs::types::op::{
     RemoveDir, RemoveXattr, Rename, Seek, SetAttributes, SetLock, SetXattr, StatFsOf, Sync,
     SyncDir, Taking, Unlink, Write,
 };
-use mfs::types::{OpenFlags, ParkingToken, SeekWhence, SetAttr, SetXattrMode};
+use mfs::types::{InodeNo, OpenFlags, ParkingToken, SeekWhence, SetAttr, SetXattrMode};
 use mfs::wire::MAX_IO;
 use proptest::collection::vec;
 use proptest::option;
@@ -56,10 +56,18 @@ fn namespace() -> impl Strategy<Value = Operation> {
                 Rename { parent, name, new_parent, new_name, flags, known, returns }.into()
             }
         ),
-        (file(), open(), access(), open_flags(), option::of(proof()), any::<Option<(u32, u64)>>())
-            .prop_map(|(file, open, access, flags, proof, lock)| {
+        (
+            file(),
+            open(),
+            access(),
+            open_flags(),
+            option::of(proof()),
+            any::<(Option<(u32, u64)>, Option<u64>)>()
+        )
+            .prop_map(|(file, open, access, flags, proof, (lock, passed))| {
                 let lock = lock.map(|(pid, namespace)| OpenLock { pid, namespace });
-                Open { file, open, access, flags, proof, lock }.into()
+                let passed = passed.and_then(InodeNo::new);
+                Open { file, open, access, flags, proof, lock, passed }.into()
             }),
         (at(), open(), mode(), access(), open_flags(), option::of(contents())).prop_map(
             |((parent, name), open, mode, access, flags, contents)| {

@@ -28,6 +28,7 @@ mod memory;
 mod names;
 mod node;
 mod order;
+mod passed;
 mod pattern;
 mod permissions;
 mod proofs;

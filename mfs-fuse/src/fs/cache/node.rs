@@ -215,6 +215,7 @@ impl NodeCache {
     pub(super) fn recall(&self, now: Duration, files: &[Touch]) -> Outstanding {
         self.with(|inner| {
             let (mut lent, mut named, mut followed) = (Vec::new(), Vec::new(), Vec::new());
+            inner.sweep.passed.recall(now, files);
             for (ino, leases) in files {
                 inner.holder.recall(*ino, *leases);
                 inner.memory.drop_under(*ino, *leases);

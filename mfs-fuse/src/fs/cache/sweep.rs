@@ -18,6 +18,7 @@ use super::medium::Lead;
 use super::names::NamedAt;
 use super::node::{NodeCache, Reached};
 use super::order::{Entries, Guess, Order};
+use super::passed::Passed;
 use super::squashed::Permission;
 use super::streamed::{Streamed, Stretch};
 
@@ -74,6 +75,7 @@ pub(super) struct Sweep {
     guess: Guess,
     coverage: Coverage,
     streamed: Streamed,
+    pub(super) passed: Passed,
 }
 
 /// Where fetching is to go on beyond the reader's directory.
@@ -111,6 +113,10 @@ impl Sweep {
     pub(super) fn miss(&mut self, now: Duration, file: InodeNo) {
         if now.saturating_sub(self.seen) >= PAUSE {
             *self = Self::default();
+        }
+        if self.passed.comes_round(file, self.guess.is_shuffled()) {
+            self.places.clear();
+            self.trails.clear();
         }
         (self.misses, self.seen) = (self.misses.saturating_add(1), now);
         if self.misses > BEGINS_AFTER {
@@ -163,7 +169,11 @@ impl Sweep {
             // Who reads in an order that is not known finds the more, the more of his directory is there.
             usize::MAX
         };
-        let most = self.credit.min(lead.saturating_sub(self.files.len()));
+        let mut most = self.credit.min(lead.saturating_sub(self.files.len()));
+        if !is_directory {
+            let spared = SHORT_LEAD.saturating_sub(self.files.len());
+            most = most.min(self.passed.room(now, spared));
+        }
         let least = match (self.guess.is_shuffled(), was_missed) {
             (true, _) => BATCH.0,
             (false, true) => 0,
@@ -214,6 +224,24 @@ impl NodeCache {
     /// A file is opened to be read, or a directory listed, for which its home has to be asked.
     pub(in crate::fs) fn note_miss(&self, now: Duration, file: InodeNo) {
         self.inner.lock().sweep.miss(now, file);
+    }
+
+    /// A thread has opened a file that takes one message to be fetched again.
+    pub(in crate::fs) fn note_reader(&self, now: Duration, thread: u32, file: InodeNo) {
+        let sweep = &mut self.inner.lock().sweep;
+        if now.saturating_sub(sweep.seen) < PAUSE {
+            sweep.passed.note(thread, file);
+        }
+    }
+
+    /// A file is about to be opened at the home for a thread: one that is to be named with that.
+    pub(in crate::fs) fn name_passed(&self, thread: u32) -> Option<InodeNo> {
+        self.inner.lock().sweep.passed.name(thread)
+    }
+
+    /// Whether it was named so, and is not known to be wanted again.
+    pub(in crate::fs) fn was_passed(&self, file: InodeNo) -> bool {
+        self.inner.lock().sweep.passed.was_named(file)
     }
 
     /// Whether [`Self::note_use`] may allow anything.

@@ -56,14 +56,14 @@ impl MountedFs {
         if let Some(bytes) = cache.opens_fetched(since_boot(), open.home) {
             self.carried(open, asker, usize::try_from(bytes).unwrap_or(0));
         }
-        let reader = match &open.opener {
+        let (caller, flags) = match &open.opener {
             // Who has opened a directory here was not looked at, and may be gone by now.
             Opener::Here(here) if here.is_directory() => (asker.caller(), OpenFlags::empty()),
             // A backup: it can use only what was opened the same way, which takes its privileges.
             Opener::Here(here) if here.keeps_atime => (asker.caller(), OpenFlags::NOATIME),
             Opener::Here(_) | Opener::AtHome(..) => (open.caller().clone(), OpenFlags::empty()),
         };
-        Some(self.batch_for(reader, open.ino, (open.node, open.home)))
+        Some(self.batch_for((caller, flags, asker.tid), open.ino, (open.node, open.home)))
     }
 
     /// The same for who has looked up a name in a directory, as git(1) does without listing any (`cache::walk`).
@@ -74,24 +74,24 @@ impl MountedFs {
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let (node, home) = self.home_of(directory)?;
         let is_first = self.cache.node(node).is_unused(home);
-        is_first
-            .then(|| self.batch_for((asker.caller(), OpenFlags::empty()), directory, (node, home)))
+        let reader = || (asker.caller(), OpenFlags::empty(), asker.tid);
+        is_first.then(|| self.batch_for(reader(), directory, (node, home)))
     }
 
     fn batch_for(
         self: &Arc<Self>,
-        (caller, flags): (Caller, OpenFlags),
+        (caller, flags, thread): (Caller, OpenFlags, u32),
         ino: InodeNo,
         key: (NodeId, InodeNo),
     ) -> impl Future<Output = ()> + Send + use<> {
         let (fs, reader) = (Arc::clone(self), Request::unawaited(caller));
         // All of a batch go out together.
-        async move { eager::at_once(|| fs.begin_batch((&reader, flags), ino, key)) }
+        async move { eager::at_once(|| fs.begin_batch((&reader, flags, thread), ino, key)) }
     }
 
     fn begin_batch(
         self: &Arc<Self>,
-        (reader, flags): (&Request, OpenFlags),
+        (reader, flags, thread): (&Request, OpenFlags, u32),
         ino: InodeNo,
         (node, home): (NodeId, InodeNo),
     ) {
@@ -122,7 +122,7 @@ impl MountedFs {
         for wanted in wanted {
             let (fs, reader, backing) = (Arc::clone(self), reader.clone(), backing.clone());
             eager::spawn(async move {
-                fs.fetch_wanted((&reader, flags), (node, &backing), wanted).await
+                fs.fetch_wanted((&reader, flags, thread), (node, &backing), wanted).await
             });
         }
     }
@@ -130,7 +130,7 @@ impl MountedFs {
     /// Without effect if it fails: then who wants it asks for it.
     async fn fetch_wanted(
         &self,
-        (reader, flags): (&Request, OpenFlags),
+        (reader, flags, thread): (&Request, OpenFlags, u32),
         (node, backing): (NodeId, &Backing),
         wanted: Wanted,
     ) {
@@ -145,7 +145,8 @@ impl MountedFs {
             let (open, mut flags) = (backing.new_open(), flags | OpenFlags::BRIEF);
             flags.set(OpenFlags::AHEAD, cache.has(features::ACCESSES) && is_due(&wanted.attr));
             flags.set(OpenFlags::WHOLE, is_medium(&wanted.attr) && fits_opening(&wanted.attr));
-            let call = op::Open::new(file, open, Access::Read, flags);
+            let passed = cache.name_passed(thread);
+            let call = op::Open { passed, ..op::Open::new(file, open, Access::Read, flags) };
             let by_stretches = (!fits_opening(&wanted.attr)).then_some(wanted.attr.size);
             brief::open(&cache, (backing, &origin), call, by_stretches).await;
         }

@@ -155,6 +155,9 @@ impl<T: Tree> Dispatch<T> {
         if let Operation::Open(open) = &mut operation {
             self.admit_leased(session, &caller, open);
             hints = session.take_hints(open);
+            if let Some(passed) = open.passed {
+                self.coherence.has_passed(session.id, passed);
+            }
             // The mounts of before have locks to take again, and may not settle before this is answered.
             open.lock.take_if(|_| !self.settling.is_over());
         }

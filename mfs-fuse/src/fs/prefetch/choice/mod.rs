@@ -206,7 +206,10 @@ impl Choice<'_> {
             (true, false) => (cache.has(features::BRIEF), features::READS_AHEAD),
         };
         let keeps_atime = cache.has(keeps_atime) || !is_due(attr);
-        comes && keeps_atime && cache.reading(self.now, attr.ino).is_none()
+        comes
+            && keeps_atime
+            && cache.reading(self.now, attr.ino).is_none()
+            && !cache.was_passed(attr.ino)
     }
 
     fn fits(&self, attr: &Attr, wanted: &[Wanted]) -> bool {

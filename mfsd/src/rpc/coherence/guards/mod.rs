@@ -98,6 +98,15 @@ impl Coherence {
         self.step(Event::Noticed(evicted.iter().map(|ino| (*ino, Leases::HANDLE)).collect()));
     }
 
+    /// The reader of a session has a file behind him. That counts only if it is guarded for no other.
+    pub(in crate::rpc) fn has_passed(&self, session: SessionId, ino: InodeNo) {
+        let Inner { grantor, guards, .. } = &mut *self.inner.lock();
+        let holders = grantor.holders(ino).filter(|(_, held)| held.intersects(GUARDED));
+        if holders.map(|(holder, _)| holder).eq([session]) {
+            guards.order.pass(ino);
+        }
+    }
+
     /// As [`Self::guard`], while a reading is answered whose client keeps pages of it.
     /// Nobody is asked for anything to make room.
     pub(in crate::rpc) fn guard_pages(
@@ -437,6 +446,28 @@ mod tests {
         coherence.returned(session, ReturnLease { recall: 1, files: asked });
         assert_eq!(count.load(Ordering::Relaxed), left);
         assert_eq!(open(files[MOST]), Leases::HANDLE);
+    }
+
+    #[test]
+    fn a_file_counts_as_passed_by_the_word_of_its_only_holder() {
+        let (coherence, count) = (coherence(), Arc::new(AtomicUsize::new(0)));
+        let [first, second] = [1, 2].map(|number| SessionId::new(number).expect("not 0"));
+        let (outbox, _inbox) = mpsc::unbounded_channel();
+        [first, second].iter().for_each(|session| _ = coherence.attach(*session, 1, &outbox));
+        let [own, shared, others] = [FILE, FILE.next(), FILE.next().next()];
+        for (session, ino) in [(first, own), (first, shared), (second, shared), (second, others)] {
+            let reading = coherence.begin_reading();
+            let _held = coherence.guard(ino, || take(&count)).expect("nobody waits");
+            let granted = reading.grant(session, None, &[(ino, Leases::HANDLE)]);
+            assert_eq!(granted[..], [Leases::HANDLE]);
+        }
+        for newer in std::iter::successors(Some(others.next()), |ino| Some(ino.next())).take(1_000)
+        {
+            coherence.inner.lock().guards.order.enter(since_boot(), newer);
+        }
+        [own, shared, others].into_iter().for_each(|ino| coherence.has_passed(first, ino));
+        let evicted = coherence.inner.lock().guards.order.evict(since_boot(), 1_000);
+        assert_eq!([own, shared, others].map(|ino| evicted.contains(&ino)), [true, false, false]);
     }
 
     #[test]

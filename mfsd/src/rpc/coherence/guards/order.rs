@@ -2,11 +2,12 @@
 //!
 //! First those that were asked for longest ago, if that is long ago. Where all are young somebody reads more files than there is
 //! room for, and to evict the oldest would leave him none when he comes round again. Then those give way that he has just passed
-//! (Chou and DeWitt, "An Evaluation of Buffer Management Strategies", VLDB 1985: looping sequential references).
+//! (Chou and DeWitt, "An Evaluation of Buffer Management Strategies", VLDB 1985: looping sequential references). His mount names
+//! them; without that they are taken to be the newest but some.
 //!
 //! Room is made before it is used up: a file that finds none takes three messages instead of one, and none is fetched ahead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -22,11 +23,19 @@ const YOUNG: Duration = Duration::from_secs(60);
 /// Twice as many of the newest never give way for being young: they may not have been read yet.
 const RESERVE: (usize, usize) = (32, 512);
 
+/// Of so many files it is remembered that they were passed. For a shuffled reader many are fetched for each that he reads.
+const PASSED: usize = 1_024;
+
+/// Fewer than so many are not worth a recall of their own.
+const FEW: usize = BATCH / 4;
+
 /// The guarded files, in the order in which they came or were considered last.
 #[derive(Debug, Default)]
 pub(super) struct Order {
     queue: BTreeMap<u64, Queued>,
     places: HashMap<InodeNo, u64>,
+    /// The latest last; some may have been asked for again since, or be gone.
+    passed: VecDeque<InodeNo>,
     /// How many more may come for those that were evicted last, before the next are.
     credit: usize,
 }
@@ -35,8 +44,16 @@ pub(super) struct Order {
 struct Queued {
     ino: InodeNo,
     since: Duration,
-    /// It was asked for again since then, and is left out once.
-    used: bool,
+    news: Option<News>,
+}
+
+/// What was heard last of a file since it was queued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum News {
+    /// It was asked for again, and is left out once.
+    Used,
+    /// Its reader has it behind him.
+    Passed,
 }
 
 // === impl Order ===
@@ -46,15 +63,25 @@ impl Order {
     pub(super) fn enter(&mut self, now: Duration, ino: InodeNo) {
         self.remove(ino);
         let place = self.queue.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.queue.insert(place, Queued { ino, since: now, used: false });
+        self.queue.insert(place, Queued { ino, since: now, news: None });
         self.places.insert(ino, place);
     }
 
     /// A file is asked for again.
     pub(super) fn use_again(&mut self, ino: InodeNo) {
-        if let Some(queued) = self.places.get(&ino).and_then(|place| self.queue.get_mut(place)) {
-            queued.used = true;
+        if let Some(queued) = self.find(ino) {
+            queued.news = Some(News::Used);
         }
+    }
+
+    /// Its only reader has a file behind him.
+    pub(super) fn pass(&mut self, ino: InodeNo) {
+        let Some(queued) = self.find(ino) else { return };
+        queued.news = Some(News::Passed);
+        if self.passed.len() >= PASSED {
+            self.passed.pop_front();
+        }
+        self.passed.push_back(ino);
     }
 
     /// A file is not guarded any more.
@@ -71,16 +98,38 @@ impl Order {
         if self.queue.len() + reserve < most || self.credit > 0 {
             return Vec::new();
         }
-        let is_old = |queued: &&Queued| now.saturating_sub(queued.since) >= YOUNG;
-        let old = self.queue.values().take_while(is_old);
-        let passed = self.queue.values().rev().skip(2 * reserve).take_while(|q| !is_old(q));
-        let considered: Vec<_> = old.chain(passed).take(BATCH).copied().collect();
+        let considered = self.next_batch(now, 2 * reserve);
         // Should they stay, others are next.
         considered.iter().for_each(|queued| self.enter(now, queued.ino));
-        let evicted: Vec<_> = considered.iter().filter(|q| !q.used).map(|q| q.ino).collect();
+        let evicted = considered.iter().filter(|queued| queued.news != Some(News::Used));
+        let evicted: Vec<_> = evicted.map(|queued| queued.ino).collect();
         // Fewer than go, since some may stay.
         self.credit = evicted.len() / 2;
         evicted
+    }
+
+    /// The next batch, to be queued anew: old ones, then passed ones, and if those are few the newest but the `unread`.
+    fn next_batch(&mut self, now: Duration, unread: usize) -> Vec<Queued> {
+        let is_old = |queued: &&Queued| now.saturating_sub(queued.since) >= YOUNG;
+        let mut next: Vec<_> =
+            self.queue.values().take_while(is_old).take(BATCH).copied().collect();
+        next.iter().for_each(|queued| self.remove(queued.ino));
+        while next.len() < BATCH
+            && let Some(ino) = self.passed.pop_back()
+        {
+            if let Some(queued) = self.find(ino).filter(|it| it.news == Some(News::Passed)) {
+                next.push(*queued);
+                self.remove(ino);
+            }
+        }
+        if next.len() < FEW {
+            next.extend(self.queue.values().rev().skip(unread).take(BATCH - next.len()));
+        }
+        next
+    }
+
+    fn find(&mut self, ino: InodeNo) -> Option<&mut Queued> {
+        self.queue.get_mut(self.places.get(&ino)?)
     }
 }
 
@@ -131,6 +180,35 @@ mod tests {
             assert!(found >= MOST * 7 / 8, "{found} in round {round}");
         }
         assert_eq!(read(&mut order, YOUNG, 9_801..10_001), 200, "the newest");
+    }
+
+    /// An order in which the next one makes others give way.
+    fn nearly_full() -> Order {
+        let mut order = Order::default();
+        (1..=4_000).for_each(|number| order.enter(YOUNG, file(number)));
+        order
+    }
+
+    fn evicted(order: &mut Order) -> Vec<u64> {
+        order.evict(YOUNG, MOST).into_iter().map(InodeNo::get).collect()
+    }
+
+    #[test]
+    fn those_that_were_passed_give_way_unless_they_were_wanted_since() {
+        let mut order = nearly_full();
+        (1..=40).chain([40]).for_each(|number| order.pass(file(number)));
+        order.use_again(file(1));
+        order.remove(file(2));
+        order.enter(YOUNG, file(3));
+        assert_eq!(evicted(&mut order), (4..=40).rev().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn where_few_were_passed_others_go_with_them() {
+        let mut order = nearly_full();
+        order.pass(file(1));
+        let evicted = evicted(&mut order);
+        assert_eq!((evicted.len(), &evicted[..2]), (BATCH, &[1, 4_000 - 256][..]));
     }
 
     #[test]
