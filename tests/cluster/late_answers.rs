@@ -157,15 +157,22 @@ fn a_lost_answer_to_a_close_makes_a_conflict_only_with_what_others_wrote() {
     }
 }
 
-/// It could not be made an exclusive one again.
-#[test]
-fn a_lock_that_is_made_a_shared_one_is_not_given_up_for_a_signal() {
+/// A cluster in which n2 holds back its answer to the second request for a lock on /data/f.
+fn with_held_lock() -> Cluster {
     let cluster = Setup::nodes(2).up();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));
     n2.run("echo text >/data/f && mkdir -p /run/mfs && mkfifo /run/mfs/go-on");
     n2.kill_daemon();
     n2.start_failing("applied:SetLock@2=hold");
     eventually("n1 sees it", LONG, || n1.try_run("test -e /mfs/n2/data/f").status.success());
+    cluster
+}
+
+/// It could not be made an exclusive one again.
+#[test]
+fn a_lock_that_is_made_a_shared_one_is_not_given_up_for_a_signal() {
+    let cluster = with_held_lock();
+    let [n1, n2] = [1, 2].map(|number| cluster.node(number));
     let program = "import fcntl, os, signal
 f = os.open('/mfs/n2/data/f', os.O_RDONLY); fcntl.flock(f, fcntl.LOCK_EX)
 signal.signal(signal.SIGALRM, lambda *_: None); signal.setitimer(signal.ITIMER_REAL, 0.05, 0.05)
@@ -180,12 +187,8 @@ input(); fcntl.flock(f, fcntl.LOCK_UN); print(os.read(f, 4))";
 /// Made again, it could be overtaken by its first copy, which would release a later lock.
 #[test]
 fn an_unlocking_is_not_given_up_for_a_signal() {
-    let cluster = Setup::nodes(2).up();
+    let cluster = with_held_lock();
     let [n1, n2] = [1, 2].map(|number| cluster.node(number));
-    n2.run("echo text >/data/f && mkdir -p /run/mfs && mkfifo /run/mfs/go-on");
-    n2.kill_daemon();
-    n2.start_failing("applied:SetLock@2=hold");
-    eventually("n1 sees it", LONG, || n1.try_run("test -e /mfs/n2/data/f").status.success());
     // Python would call again by itself.
     let program = "import ctypes, fcntl, os, signal
 f = os.open('/mfs/n2/data/f', os.O_RDONLY); fcntl.flock(f, fcntl.LOCK_EX)
